@@ -3,8 +3,12 @@
 //!
 //! These files are always replaced as a whole. An empty file is a checkpoint without entries; Kafka writes
 //! one when it creates a log directory.
+//!
+//! An offset checkpoint ends with its checksum, in the form of an entry for a topic that cannot exist. Apache
+//! Kafka and older versions of kavka ignore that entry, and leave it out when they write the file.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -20,11 +24,13 @@ pub const LOG_START_OFFSET_CHECKPOINT: &str = "log-start-offset-checkpoint";
 pub const CLEANER_CHECKPOINT: &str = "cleaner-offset-checkpoint";
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 pub const PARTITION_METADATA: &str = "partition.metadata";
-/// The length of a complete `partition.metadata`.
-pub const PARTITION_METADATA_LENGTH: usize = 43;
 pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 
 const CURRENT_VERSION: i32 = 0;
+pub(crate) const TEXT_BEFORE_TOPIC_ID: &str = "version: 0\ntopic_id: ";
+
+/// The topic and the partition of the entry that holds the checksum. The partition is the checksum's version.
+const CHECKSUM_ENTRY: (&str, i32) = ("kavka:crc32c", 1);
 
 /// The content of an offset checkpoint.
 pub type PartitionOffsets = BTreeMap<TopicPartition, i64>;
@@ -37,6 +43,24 @@ pub enum CheckpointError {
     Version { version: i32 },
     #[error("expected {expected} entries in the checkpoint file, but found {found}")]
     Count { expected: usize, found: usize },
+    #[error("the checksum is wrong")]
+    Checksum,
+}
+
+/// The checksum also covers whose text it is, so that the content of another such file does not pass.
+fn checksum_of(owner: impl Display, text: &str) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c(owner.to_string().as_bytes()), text.as_bytes())
+}
+
+/// Adds a last line with the checksum to a file of kavka's own.
+pub(crate) fn add_checksum(owner: &TopicPartition, text: &str) -> String {
+    format!("{text}crc32c {:08x}\n", checksum_of(owner, text))
+}
+
+/// Returns what [`add_checksum`] was given, or `None` if the text is damaged.
+pub(crate) fn strip_checksum<'a>(owner: &TopicPartition, text: &'a str) -> Option<&'a str> {
+    let (content, checksum) = text.rsplit_once("crc32c ")?;
+    (checksum == format!("{:08x}\n", checksum_of(owner, content))).then_some(content)
 }
 
 fn malformed(line: &str) -> CheckpointError {
@@ -71,17 +95,8 @@ fn parse_entries<T>(text: &str, parse_line: impl Fn(&str) -> Option<T>) -> Resul
     Ok(entries)
 }
 
-fn format_entries<'a>(count: usize, lines: impl Iterator<Item = String> + 'a) -> String {
-    let mut text = format!("{CURRENT_VERSION}\n{count}\n");
-    for line in lines {
-        text.push_str(&line);
-        text.push('\n');
-    }
-    text
-}
-
-/// Each entry is `<topic> <partition> <offset>`.
-pub fn parse_offsets(text: &str) -> Result<PartitionOffsets, CheckpointError> {
+/// Each entry is `<topic> <partition> <offset>`. `name` is the file's. One without a checksum is believed.
+pub fn parse_offsets(name: &str, text: &str) -> Result<PartitionOffsets, CheckpointError> {
     let entries = parse_entries(text, |line| {
         let mut words = line.split_whitespace();
         let topic = words.next()?;
@@ -92,16 +107,28 @@ pub fn parse_offsets(text: &str) -> Result<PartitionOffsets, CheckpointError> {
         }
         Some((TopicPartition::new(topic, partition), offset))
     })?;
-    Ok(entries.into_iter().collect())
+    let mut offsets: PartitionOffsets = entries.into_iter().collect();
+    let (topic, version) = CHECKSUM_ENTRY;
+    match offsets.remove(&TopicPartition::new(topic, version)) {
+        Some(stored) if stored != i64::from(checksum_of(name, &offset_lines(&offsets))) => {
+            Err(CheckpointError::Checksum)
+        }
+        _ => Ok(offsets),
+    }
 }
 
-pub fn format_offsets(offsets: &PartitionOffsets) -> String {
-    format_entries(
-        offsets.len(),
-        offsets
-            .iter()
-            .map(|(tp, offset)| format!("{} {} {offset}", tp.topic, tp.partition)),
-    )
+fn offset_lines(offsets: &PartitionOffsets) -> String {
+    let lines = offsets.iter();
+    String::from_iter(lines.map(|(tp, offset)| format!("{} {} {offset}\n", tp.topic, tp.partition)))
+}
+
+pub fn format_offsets(name: &str, offsets: &PartitionOffsets) -> String {
+    if offsets.is_empty() {
+        return format!("{CURRENT_VERSION}\n0\n");
+    }
+    let (count, lines, (topic, version)) = (offsets.len() + 1, offset_lines(offsets), CHECKSUM_ENTRY);
+    let checksum = checksum_of(name, &lines);
+    format!("{CURRENT_VERSION}\n{count}\n{lines}{topic} {version} {checksum}\n")
 }
 
 /// Each entry is `<epoch> <start offset>`. The file is not always synced, so its last line must be complete:
@@ -125,17 +152,14 @@ pub fn parse_epochs(text: &str) -> Result<Vec<EpochEntry>, CheckpointError> {
 }
 
 pub fn format_epochs(epochs: &[EpochEntry]) -> String {
-    format_entries(
-        epochs.len(),
-        epochs
-            .iter()
-            .map(|entry| format!("{} {}", entry.epoch, entry.start_offset)),
-    )
+    let line = |entry: &EpochEntry| format!("{} {}\n", entry.epoch, entry.start_offset);
+    let lines = String::from_iter(epochs.iter().map(line));
+    format!("{CURRENT_VERSION}\n{}\n{lines}", epochs.len())
 }
 
 /// As in Kafka, the text does not end with a newline.
 pub fn format_partition_metadata(topic_id: Uuid) -> String {
-    format!("version: {CURRENT_VERSION}\ntopic_id: {}", uuid_text(topic_id))
+    format!("{TEXT_BEFORE_TOPIC_ID}{}", uuid_text(topic_id))
 }
 
 /// Returns `None` for a file that a power loss left empty or filled with zeros.

@@ -2,8 +2,8 @@ use super::*;
 
 #[test]
 fn parse_offsets_of_an_empty_file_has_no_entries() {
-    assert!(parse_offsets("").unwrap().is_empty());
-    assert!(parse_offsets("0\n0\n").unwrap().is_empty());
+    assert!(parse_offsets(CLEANER_CHECKPOINT, "").unwrap().is_empty());
+    assert!(parse_offsets(CLEANER_CHECKPOINT, "0\n0\n").unwrap().is_empty());
 }
 
 #[test]
@@ -12,9 +12,23 @@ fn format_offsets_parses_back() {
         (TopicPartition::new("a", 1), 7),
         (TopicPartition::new("b.c", 0), i64::MAX),
     ]);
-    let text = format_offsets(&offsets);
-    assert_eq!(text, "0\n2\na 1 7\nb.c 0 9223372036854775807\n");
-    assert_eq!(parse_offsets(&text).unwrap(), offsets);
+    let text = format_offsets(CLEANER_CHECKPOINT, &offsets);
+    assert!(
+        text.starts_with("0\n3\na 1 7\nb.c 0 9223372036854775807\nkavka:crc32c 1 "),
+        "{text}"
+    );
+    let changed = text.replace("a 1 7", "a 1 6");
+    assert_eq!(
+        parse_offsets(CLEANER_CHECKPOINT, &changed),
+        Err(CheckpointError::Checksum)
+    );
+    assert_eq!(
+        parse_offsets(HIGH_WATERMARK_CHECKPOINT, &text),
+        Err(CheckpointError::Checksum)
+    );
+    let of_kafka = "0\n2\nb.c 0 9223372036854775807\na 1 7\n";
+    assert_eq!(parse_offsets(CLEANER_CHECKPOINT, of_kafka).unwrap(), offsets);
+    assert_eq!(parse_offsets(CLEANER_CHECKPOINT, &text).unwrap(), offsets);
 }
 
 #[test]
@@ -27,7 +41,7 @@ fn parse_offsets_of_a_damaged_file_fails() {
         "0\n1\na 0 1 2\n",
         "0\nq\n",
     ] {
-        assert!(parse_offsets(text).is_err(), "{text:?}");
+        assert!(parse_offsets(CLEANER_CHECKPOINT, text).is_err(), "{text:?}");
     }
 }
 

@@ -141,6 +141,18 @@ impl LogError {
     }
 }
 
+/// True if a read has failed because the device does not return these bytes. A lack of file descriptors, of
+/// memory or of access says nothing about them.
+pub(crate) fn is_unreadable(error: &io::Error) -> bool {
+    use io::ErrorKind::{NotFound, OutOfMemory, PermissionDenied, WouldBlock};
+    const ENFILE: i32 = 23;
+    const EMFILE: i32 = 24;
+    !matches!(
+        error.kind(),
+        NotFound | OutOfMemory | PermissionDenied | WouldBlock
+    ) && !matches!(error.raw_os_error(), Some(ENFILE | EMFILE))
+}
+
 /// Tolerates a full disk. Returns whether the operation succeeded, and passes every other error on.
 pub(crate) fn unless_disk_full(result: Result<(), LogError>) -> Result<bool, LogError> {
     match result {

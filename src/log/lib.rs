@@ -22,6 +22,7 @@
 //! - The *gap mark* is an offset in a file of the folder. Each segment above it was written right behind the
 //!   one before, so a start takes a gap there for a hole. A gap below it is no loss.
 //! - The *start note* is a file of the folder with the log start offset, for a start after a kill.
+//! - The *inventory* is a file of the folder that lists the flushed segments and epochs, with a checksum.
 //! - The *boot marker* is a file in each log directory with the id of the machine's boot. The directory is
 //!   *intact* if a start finds the present id there: the page cache has kept even the unflushed records.
 //! - A batch is *sound* if its checksum is right, its offsets lie between those of its neighbours, and its

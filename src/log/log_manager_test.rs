@@ -76,6 +76,20 @@ pub(crate) fn batch(count: usize, size: usize, timestamp: i64) -> Bytes {
     builder.build().unwrap()
 }
 
+/// A checkpoint's text as Apache Kafka would write it, after a check of its checksum.
+pub(crate) fn checkpoint_text(disk: &SimDisk, dir: &str, name: &str) -> String {
+    let Ok(bytes) = disk.read(&Path::new(dir).join(name)) else {
+        return String::new();
+    };
+    let offsets = checkpoint::parse_offsets(name, str::from_utf8(&bytes).unwrap()).unwrap();
+    let line = |(tp, offset): (&TopicPartition, _)| format!("{} {} {offset}\n", tp.topic, tp.partition);
+    format!(
+        "0\n{}\n{}",
+        offsets.len(),
+        String::from_iter(offsets.iter().map(line))
+    )
+}
+
 fn tp() -> TopicPartition {
     TopicPartition::new("t", 0)
 }
@@ -473,7 +487,10 @@ fn checkpoint_that_waits_for_another_knows_what_was_made_meanwhile() {
             writer.join().unwrap().unwrap();
         }
     });
-    assert_eq!(sim.read(&path).unwrap(), b"0\n1\nt 0 0\n");
+    assert_eq!(
+        checkpoint_text(&sim, "/d", RECOVERY_POINT_CHECKPOINT),
+        "0\n1\nt 0 0\n"
+    );
 }
 
 /// Two directories after a crash, the second of which is at its first log when the node is told to end.

@@ -11,7 +11,8 @@ use serde_json::Value;
 use super::*;
 use crate::cleaner::throttle::THROTTLE_PIECE;
 use crate::dirs::gap_mark::gap_mark_name;
-use crate::log_manager_test::{TestClock, config_with, open_manager};
+use crate::dirs::inventory::inventory_name;
+use crate::log_manager_test::{TestClock, checkpoint_text, config_with, open_manager};
 use crate::{AppendOrigin, FetchIsolation, LogConfig, UnifiedLog};
 use kavka_io::clock::Clock;
 use kavka_io::disk::Disk;
@@ -88,15 +89,14 @@ impl Fixture {
         let mut names: Vec<String> = names
             .into_iter()
             .map(|(name, _)| name.to_string_lossy().into_owned())
-            .filter(|name| name.ends_with(suffix) && *name != gap_mark_name())
+            .filter(|name| name.ends_with(suffix) && ![gap_mark_name(), inventory_name()].contains(name))
             .collect();
         names.sort();
         names
     }
 
     pub fn checkpoint(&self) -> String {
-        let text = self.disk.read(Path::new("/d/cleaner-offset-checkpoint"));
-        String::from_utf8(text.unwrap_or_default()).unwrap()
+        checkpoint_text(&self.disk, "/d", "cleaner-offset-checkpoint")
     }
 }
 

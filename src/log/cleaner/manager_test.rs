@@ -2,8 +2,7 @@ use std::path::{Path, PathBuf};
 
 use super::*;
 use crate::LogConfig;
-use crate::log_manager_test::{TestClock, open_manager};
-use kavka_io::disk::Disk;
+use crate::log_manager_test::{TestClock, checkpoint_text, open_manager};
 use kavka_io::sim_disk::SimDisk;
 use kavka_io::stalling_disk::{StallingCall, StallingDisk};
 
@@ -40,5 +39,6 @@ fn cleaning_that_ends_while_its_log_is_deleted_leaves_no_offset_to_the_next_of_t
         first.join().unwrap().unwrap();
         second.join().unwrap().unwrap();
     });
-    assert_eq!(sim.read(path).unwrap(), b"0\n1\nother 0 5\n");
+    let text = checkpoint_text(&sim, "/d", "cleaner-offset-checkpoint");
+    assert_eq!(text, "0\n1\nother 0 5\n");
 }

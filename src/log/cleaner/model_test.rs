@@ -16,6 +16,7 @@ use super::cleaner_test::{NOW, all_bytes, compacted, tp};
 use super::*;
 use crate::cleaner::manager::first_dirty_offset_of;
 use crate::dirs::gap_mark::gap_mark_name;
+use crate::dirs::inventory::inventory_name;
 use crate::dirs::start_note::start_note_name;
 use crate::log_manager_test::{TestClock, open_manager};
 use crate::{AppendOrigin, FetchIsolation, UnifiedLog};
@@ -354,7 +355,9 @@ impl Model {
             let left: Vec<_> = names
                 .iter()
                 .filter(|(name, _)| {
-                    let is_meant = name.ends_with(gap_mark_name()) || name.ends_with(start_note_name());
+                    let is_meant = [gap_mark_name(), start_note_name(), inventory_name()]
+                        .iter()
+                        .any(|own| name.ends_with(own));
                     name.to_string_lossy().ends_with(suffix) && !is_meant
                 })
                 .collect();

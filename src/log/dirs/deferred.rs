@@ -53,7 +53,8 @@ impl DeferredWork {
         state.deletions.entry(due_ms).or_default().push(deletion);
     }
 
-    /// Asks for the log's rolled or damaged segments to be flushed, and its unusable indexes to be rebuilt.
+    /// Asks for the log's rolled or damaged segments to be flushed, its unusable indexes to be rebuilt, and
+    /// its inventory to be updated.
     pub fn maintain_soon(&self, log: &Weak<UnifiedLog>) {
         let mut state = self.state.lock();
         if state.log_addresses.insert(log.as_ptr().addr()) {

@@ -14,7 +14,7 @@
 //! remove when they start. They also remove each `.swap` file at or above the offset in such a name. To spare
 //! those files, the name has the highest possible offset, whatever offset the file holds.
 
-use super::partition_files::{CLEANED_SUFFIX, FileKind, PartitionFiles, file_name};
+use super::partition_files::{CLEANED_SUFFIX, FileKind, PartitionFiles, file_name, offset_after};
 use crate::LogError;
 
 /// The offset and the kind in the file's name, `09223372036854775807.snapshot.cleaned`. It is no snapshot.
@@ -29,7 +29,8 @@ pub(crate) fn gap_mark_name() -> String {
 impl PartitionFiles {
     /// A damaged mark counts as none.
     pub fn read_gap_mark(&self) -> Result<Option<i64>, LogError> {
-        self.read_offset_file(&gap_mark_name(), TEXT_BEFORE_OFFSET)
+        let text = self.log_dir.read_text(&self.path(&gap_mark_name()))?;
+        Ok(text.and_then(|text| offset_after(TEXT_BEFORE_OFFSET, &text)))
     }
 
     /// The mark is durable when this returns.

@@ -9,6 +9,7 @@ pub(super) mod context;
 pub(super) mod deferred;
 pub(super) mod folder;
 pub(super) mod gap_mark;
+pub(super) mod inventory;
 pub(super) mod open_file_cache;
 pub(super) mod partition_files;
 pub(super) mod reserve;
@@ -32,6 +33,7 @@ use self::space::SpaceGate;
 use self::topic_ids::TopicIds;
 use self::unsynced::Unsynced;
 use super::checkpoint::{PartitionOffsets, format_offsets, parse_offsets};
+use super::error::is_unreadable;
 use super::segment::batch_scanner::ScanError;
 use super::{LogDirFailureListener, LogError};
 use kavka_io::disk::{Disk, OpenMode};
@@ -174,11 +176,16 @@ impl LogDir {
         self.unsynced_deletions.sync(|| self.sync_if_dirty())
     }
 
-    /// Returns `None` if the file does not exist.
+    /// Returns `None` if the file does not exist. One that the device cannot read comes back as damaged text,
+    /// because each of these files can be rebuilt. If the whole device has failed, the next write shows that.
     pub fn read_text(&self, path: &Path) -> Result<Option<String>, LogError> {
         match self.disk.read(path) {
             Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) if is_unreadable(&error) => {
+                warn!("cannot read {}: {error}", path.display());
+                Ok(Some(char::REPLACEMENT_CHARACTER.into()))
+            }
             Err(error) => Err(self.fail(path, "reading", error)),
         }
     }
@@ -201,7 +208,7 @@ impl LogDir {
     pub fn read_checkpoint(&self, name: &str) -> Result<PartitionOffsets, LogError> {
         let path = self.path.join(name);
         let text = self.read_text(&path)?.unwrap_or_default();
-        match parse_offsets(&text) {
+        match parse_offsets(name, &text) {
             Ok(offsets) => Ok(offsets),
             Err(error) => {
                 warn!("ignoring {}: {error}", path.display());
@@ -212,7 +219,7 @@ impl LogDir {
 
     pub fn write_checkpoint(&self, name: &str, offsets: &PartitionOffsets) -> Result<(), LogError> {
         self.sync_deletions()?;
-        self.write_text(&self.path.join(name), &format_offsets(offsets))
+        self.write_text(&self.path.join(name), &format_offsets(name, offsets))
     }
 
     pub fn has_checkpoint(&self, name: &str) -> bool {

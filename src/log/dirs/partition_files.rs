@@ -49,6 +49,11 @@ pub(crate) fn file_name(base_offset: i64, kind: FileKind) -> String {
     format!("{base_offset:020}{}", kind.extension())
 }
 
+/// Parses a text of one line that ends with an offset.
+pub(super) fn offset_after(before: &str, text: &str) -> Option<i64> {
+    text.strip_prefix(before)?.strip_suffix('\n')?.parse().ok()
+}
+
 pub(crate) fn remove_if_exists(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     match disk.remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -153,12 +158,6 @@ impl PartitionFiles {
         segment: &LogSegment,
     ) -> impl Fn(io::Error) -> LogError {
         move |error| self.log_dir.write_failed(&segment.path(), operation, error)
-    }
-
-    /// Reads a file of one line that ends with an offset. Returns `None` if it is missing or damaged.
-    pub(super) fn read_offset_file(&self, name: &str, text_before: &str) -> Result<Option<i64>, LogError> {
-        let text = self.log_dir.read_text(&self.path(name))?;
-        Ok(text.and_then(|text| text.strip_prefix(text_before)?.strip_suffix('\n')?.parse().ok()))
     }
 
     /// Replaces a small file without syncing it.

@@ -7,8 +7,9 @@
 //! Apache Kafka and older versions of kavka can lower a log's start without knowing of the note. So it is
 //! named like the gap mark (`gap_mark.rs`), and they remove it when they start.
 
-use super::partition_files::{CLEANED_SUFFIX, FileKind, PartitionFiles, file_name};
-use crate::LogError;
+use super::partition_files::{CLEANED_SUFFIX, FileKind, PartitionFiles, file_name, offset_after};
+use crate::checkpoint::{add_checksum, strip_checksum};
+use crate::{LogError, TopicPartition};
 
 /// The offset and the kind in the file's name, `09223372036854775807.timeindex.cleaned`. It is no index.
 pub(crate) const START_NOTE: (i64, FileKind) = (i64::MAX, FileKind::TimeIndex);
@@ -19,22 +20,21 @@ pub(crate) fn start_note_name() -> String {
 }
 
 impl PartitionFiles {
-    /// A note that is damaged, or of another boot, counts as none.
-    pub fn read_start_note(&self) -> Result<Option<i64>, LogError> {
-        match self.text_before_noted_start() {
-            Some(text) => self.read_offset_file(&start_note_name(), &text),
-            None => Ok(None),
-        }
+    /// A note that is damaged, or of another boot, counts as none. That of 0.3.0 has no line with a checksum.
+    pub fn read_start_note(&self, partition: &TopicPartition) -> Result<Option<i64>, LogError> {
+        let Some(before) = self.text_before_noted_start() else {
+            return Ok(None);
+        };
+        let text = self.log_dir.read_text(&self.path(&start_note_name()))?;
+        Ok(text.and_then(|text| offset_after(&before, strip_checksum(partition, &text).unwrap_or(&text))))
     }
 
-    pub fn write_start_note(&self, offset: i64) -> Result<(), LogError> {
-        match self.text_before_noted_start() {
-            Some(text) => self.replace(
-                &self.path(&start_note_name()),
-                format!("{text}{offset}\n").as_bytes(),
-            ),
-            None => Ok(()),
-        }
+    pub fn write_start_note(&self, partition: &TopicPartition, offset: i64) -> Result<(), LogError> {
+        let Some(before) = self.text_before_noted_start() else {
+            return Ok(());
+        };
+        let text = add_checksum(partition, &format!("{before}{offset}\n"));
+        self.replace(&self.path(&start_note_name()), text.as_bytes())
     }
 
     pub fn remove_start_note(&self) -> Result<(), LogError> {

@@ -296,6 +296,8 @@ fn maintain_logs(dir: &LogDir, mut plan_flush: impl FnMut(&UnifiedLog)) {
         warn_on_error(log, "a roll", log.roll_if_damaged());
         warn_on_error(log, "a flush", log.flush_rolled_segments());
         warn_on_error(log, "an index rebuild", log.rebuild_unusable_indexes());
+        warn_on_error(log, "an index rebuild", log.rebuild_transaction_indexes());
+        warn_on_error(log, "the inventory", log.update_inventory());
     });
     logs.iter().for_each(|log| plan_flush(log));
 }

@@ -186,7 +186,7 @@ fn passes_of_a_directory_go_on_while_another_one_stalls() {
         "recovery-point-offset-checkpoint",
         "replication-offset-checkpoint",
     ] {
-        wait_until(checkpoint, || has_lines(checkpoint, 3));
+        wait_until(checkpoint, || has_lines(checkpoint, 4));
     }
     wait_until("log start offsets", || {
         has_lines("log-start-offset-checkpoint", 2)

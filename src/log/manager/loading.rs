@@ -3,7 +3,7 @@
 //!
 //! `dir.dir` is the `LogDir` inside the manager's `ManagedDir`.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -62,6 +62,7 @@ impl DirCheckpoints {
         folder: &Folder,
         dir: &ManagedDir,
         is_recovery_point_lost: bool,
+        is_only_copy: bool,
     ) -> CheckpointedOffsets {
         // The checkpoints describe the current log, never a future one.
         if folder.kind != FolderKind::Current {
@@ -75,6 +76,7 @@ impl DirCheckpoints {
             log_start_offset: offset_in(&self.log_start_offsets),
             high_watermark: offset_in(&self.high_watermarks),
             is_intact: dir.dir.boot_marker.was_found(),
+            is_only_copy,
         }
     }
 }
@@ -129,10 +131,11 @@ impl LogManager {
                 future_logs.insert(topic_partition, future);
             }
         }
-        // Only the loading needs these two. `is_assigned` chooses between two logs of one partition, and
+        // Only the loading needs these. `is_assigned` chooses between two logs of one partition, and
         // `dismissed` lists the partitions that have lost a folder in `load_folder`.
         self.is_assigned.lock().take();
         self.dismissed.lock().clear();
+        self.only_copies.lock().clear();
         self.publish_logs(logs, future_logs, &loaded_dirs.into_inner());
         self.seal_dirs();
         Ok(())
@@ -180,6 +183,12 @@ impl LogManager {
         self.context.own_limits.get_or_init(|| Box::new(has_own));
     }
 
+    /// Names the partitions without another replica, before the logs are loaded.
+    #[doc(hidden)]
+    pub fn set_only_copies(&self, partitions: BTreeSet<TopicPartition>) {
+        *self.only_copies.lock() = partitions;
+    }
+
     pub fn recovery_progress(&self) -> Arc<RecoveryProgress> {
         Arc::clone(&self.context.recovery)
     }
@@ -209,7 +218,8 @@ impl LogManager {
         let folders = self.list_folders(dir)?;
         // `read_checkpoint` takes a missing or damaged file for an empty one, so only the text tells.
         let text = dir.dir.read_text(&dir.path().join(RECOVERY_POINT_CHECKPOINT))?;
-        let is_checkpoint_lost = text.is_none_or(|text| parse_offsets(&text).is_err());
+        let is_checkpoint_lost =
+            text.is_none_or(|text| parse_offsets(RECOVERY_POINT_CHECKPOINT, &text).is_err());
         if is_checkpoint_lost && folders.is_empty() {
             // The empty file lets the next start tell a new directory from one that has lost its checkpoint.
             let written = dir
@@ -226,7 +236,8 @@ impl LogManager {
                 if self.is_stopping.load(Ordering::Acquire) {
                     return Err(LogError::ShuttingDown);
                 }
-                let offsets = checkpoints.offsets_of(folder, dir, is_checkpoint_lost);
+                let is_only_copy = self.only_copies.lock().contains(&folder.topic_partition);
+                let offsets = checkpoints.offsets_of(folder, dir, is_checkpoint_lost, is_only_copy);
                 let config = config_of(&folder.topic_partition.topic);
                 self.load_folder(dir, folder, offsets, config, standing_of, loaded)?;
                 remaining.finish_one();
@@ -306,6 +317,10 @@ impl LogManager {
         let had_reached = offsets.recovery_point.max(offsets.high_watermark);
         if log.log_end_offset() < had_reached {
             let finding = format!("the log no longer reaches offset {had_reached}");
+            self.note_missing_records(&folder.topic_partition, &finding);
+        } else if let Some(offset) = log.first_damaged_offset().filter(|_| dir.had_clean_shutdown) {
+            // Otherwise the controller could elect this replica before it has withdrawn for its repair.
+            let finding = format!("the log is damaged at offset {offset}");
             self.note_missing_records(&folder.topic_partition, &finding);
         }
         self.add_loaded(folder, log, loaded)

@@ -151,6 +151,8 @@ pub struct LogManager {
     /// During loading, the partitions of which a folder was not assigned here, and so was deleted or made a
     /// stray.
     dismissed: Mutex<BTreeSet<TopicPartition>>,
+    /// During loading, the partitions that have no other replica.
+    only_copies: Mutex<BTreeSet<TopicPartition>>,
     /// The `-stray` folders and their sizes.
     strays: Mutex<BTreeMap<PathBuf, u64>>,
     /// The folders of the logs whose removal is not proven. Deleting such a log makes it a stray instead.
@@ -280,6 +282,7 @@ impl LogManager {
             cordoned_dirs: Mutex::default(),
             is_assigned: Mutex::default(),
             dismissed: Mutex::default(),
+            only_copies: Mutex::default(),
             strays: Mutex::default(),
             spared: Mutex::default(),
             changes: Mutex::new(()),

@@ -6,7 +6,7 @@ use kavka_io::clock::MonotonicMs;
 use uuid::Uuid;
 
 use crate::cleaner::manager::first_dirty_offset_of;
-use crate::log_manager_test::{TestClock, batch, open_manager};
+use crate::log_manager_test::{TestClock, batch, checkpoint_text, open_manager};
 use crate::{AppendOrigin, FetchIsolation, LogConfig, LogError, LogManager, TopicPartition, UnifiedLog};
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::{SimDisk, SimOperation};
@@ -96,10 +96,7 @@ fn copy_takes_the_place_of_the_log() {
     append(&moved, 5);
     moved.check_invariants();
     assert_eq!(moved.log_end_offset(), 15);
-    let checkpoint = |dir: &str, name: &str| {
-        let path = Path::new(dir).join(name);
-        String::from_utf8(disk.read(&path).unwrap()).unwrap()
-    };
+    let checkpoint = |dir: &str, name: &str| checkpoint_text(&disk, dir, name);
     assert_eq!(checkpoint("/a", "recovery-point-offset-checkpoint"), "0\n0\n");
     assert_eq!(
         checkpoint("/b", "recovery-point-offset-checkpoint"),
@@ -297,10 +294,7 @@ fn cleaner_checkpoint_moves_with_the_log() {
     let (disk, manager, current, future) = copied();
     manager.cleaner.manager.done(&current, Some(7)).unwrap();
     manager.replace_current_with_future(&tp()).unwrap();
-    let checkpoint = |dir: &str| {
-        let path = Path::new(dir).join("cleaner-offset-checkpoint");
-        String::from_utf8(disk.read(&path).unwrap()).unwrap()
-    };
+    let checkpoint = |dir: &str| checkpoint_text(&disk, dir, "cleaner-offset-checkpoint");
     assert_eq!(checkpoint("/a"), "0\n0\n");
     assert_eq!(checkpoint("/b"), "0\n1\nt 0 7\n");
     assert!(!manager.cleaner.manager.is_paused(&tp()));

@@ -17,6 +17,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use uuid::Uuid;
+
 use super::ManagedDir;
 use crate::dirs::LogDir;
 use crate::{LogError, LogManager, UnifiedLog};
@@ -35,7 +37,9 @@ impl LogManager {
     /// Discards the topic ids that may be outdated. It only removes files, so it works on a full disk.
     pub(super) fn check_seal(&self, metadata_log: &UnifiedLog) -> Result<(), LogError> {
         let (dir, path) = (Arc::clone(metadata_log.log_dir()), metadata_log.dir().join(SEAL));
-        let text = dir.read_text(&path)?;
+        let text = dir
+            .read_text(&path)?
+            .filter(|text| Uuid::try_parse(text.trim_end()).is_ok());
         // A seal that was lost together with the metadata log is no sign of other software.
         let has_metadata = metadata_log.log_end_offset() > 0;
         let check = |dir: &LogDir| {

@@ -2,8 +2,6 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use uuid::Uuid;
-
 use super::*;
 use crate::checkpoint::format_partition_metadata;
 use crate::log_manager_test::{TestClock, batch};

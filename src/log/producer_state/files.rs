@@ -14,7 +14,7 @@ use bytes::Bytes;
 use super::snapshot::{decode_snapshot, encode_snapshot};
 use super::{CompletedTxn, MarkerRecord, ProducerState};
 use crate::dirs::partition_files::{FileKind, PartitionFiles};
-use crate::error::unless_disk_full;
+use crate::error::{is_unreadable, unless_disk_full};
 use crate::segment::batch_scanner::PlacedBatch;
 use crate::segment::transaction_index::AbortedTxn;
 use crate::segment::{LogSegment, floor_segment};
@@ -53,7 +53,7 @@ impl PartitionFiles {
                     return Ok(());
                 }
                 Ok(Err(corrupt)) => corrupt.to_string(),
-                Err(error) if is_inaccessible(&error) => error.to_string(),
+                Err(error) if is_inaccessible(&error) || is_unreadable(&error) => error.to_string(),
                 Err(error) => return Err(self.log_dir.fail(&path, "reading", error)),
             };
             warn!("removing the producer snapshot {}: {reason}", path.display());
@@ -79,15 +79,16 @@ impl PartitionFiles {
         self.snapshot_at(state, offsets.end)
     }
 
-    /// Like `rebuild_producers`, at a start. A clean shutdown leaves a snapshot if the log has any producers.
+    /// Like `rebuild_producers`, at a start. Kafka's clean shutdown leaves a snapshot if the log has any
+    /// producers, so with `has_all_snapshots` a log without one is not read.
     pub fn load_producers(
         &self,
         state: &mut ProducerState,
         segments: &[Arc<LogSegment>],
         offsets: Range<i64>,
-        after_clean_shutdown: bool,
+        has_all_snapshots: bool,
     ) -> Result<(), LogError> {
-        if !after_clean_shutdown || !state.snapshots().is_empty() {
+        if !has_all_snapshots || !state.snapshots().is_empty() {
             return self.rebuild_producers(state, segments, offsets);
         }
         for segment in &segments[segments.len().saturating_sub(2)..] {
@@ -228,20 +229,25 @@ pub(crate) fn replay_batch(
     }
 }
 
+/// The entry for the transaction index, if the transaction is aborted. It must still be open in `state`.
+pub(crate) fn aborted_txn(state: &ProducerState, completed: &CompletedTxn) -> Option<AbortedTxn> {
+    completed.is_aborted.then(|| AbortedTxn {
+        producer_id: completed.producer_id,
+        first_offset: completed.first_offset,
+        last_offset: completed.last_offset,
+        last_stable_offset: state.last_stable_offset(completed),
+    })
+}
+
 /// Ends a transaction in the producer state, and adds an aborted one to the segment's transaction index.
 pub(crate) fn complete_transaction(
     state: &mut ProducerState,
     completed: &CompletedTxn,
     segment: &LogSegment,
 ) -> io::Result<()> {
-    if completed.is_aborted {
+    if let Some(txn) = aborted_txn(state, completed) {
         segment.mark_indexes_unsynced();
-        segment.txn_index.append(&AbortedTxn {
-            producer_id: completed.producer_id,
-            first_offset: completed.first_offset,
-            last_offset: completed.last_offset,
-            last_stable_offset: state.last_stable_offset(completed),
-        })?;
+        segment.txn_index.append(&txn)?;
     }
     state.complete_txn(completed);
     Ok(())

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::*;
-use crate::dirs::partition_files::file_name;
+use crate::dirs::partition_files::{FileKind, file_name};
 use crate::log_manager_test::{TestClock, batch, config_with, open_manager};
 use crate::{AbortedTransaction, AppendOrigin, FetchIsolation, LogManager};
 use kavka_io::disk::{Disk, OpenMode};
@@ -57,13 +57,13 @@ fn in_transaction(producer_id: i64) -> BatchOptions {
     }
 }
 
-fn transactional(producer_id: i64) -> Bytes {
+pub(super) fn transactional(producer_id: i64) -> Bytes {
     let mut builder = BatchBuilder::new(in_transaction(producer_id));
     builder.append(NOW, Some(b"k"), Some(b"v"), &[]);
     builder.build().unwrap()
 }
 
-fn abort(producer_id: i64) -> Bytes {
+pub(super) fn abort(producer_id: i64) -> Bytes {
     let control_type = ControlRecordType::Abort;
     let value = EndTransactionMarker {
         control_type,
@@ -271,7 +271,7 @@ fn offset_that_goes_back_ends_a_log_that_was_not_flushed() {
 }
 
 /// Behind the last batch nothing tells: one that is lower than what is in front of it ends the log there, a
-/// larger one is kept.
+/// much larger one is damage, and one that is a little larger is kept.
 #[test]
 fn last_offset_that_a_flipped_bit_changed_loses_no_other_batch() {
     for bit in 0..64 {
@@ -280,8 +280,14 @@ fn last_offset_that_a_flipped_bit_changed_loses_no_other_batch() {
         let (_, log) = load(&disk);
         let moved = 48_i64 ^ (1 << bit);
         let is_kept = moved > 48 && moved < 1 << 31;
-        let end = if is_kept { moved + 2 } else { 48 };
+        let is_found = is_kept && bit >= 8;
+        let end = if is_kept {
+            (if is_found { 48 } else { moved }) + 2
+        } else {
+            48
+        };
         assert_eq!(log.log_end_offset(), end, "bit {bit}");
+        assert_eq!(log.first_damaged_offset(), is_found.then_some(48), "bit {bit}");
         for offset in 0..48 {
             assert!(log.read_bytes(offset, 1, FetchIsolation::LogEnd, true).is_ok());
         }

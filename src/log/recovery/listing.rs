@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use crate::LogError;
 use crate::dirs::gap_mark::GAP_MARK;
+use crate::dirs::inventory::INVENTORY;
 use crate::dirs::partition_files::{
     CLEANED_SUFFIX, DELETED_SUFFIX, FileKind, PartitionFiles, REBUILT_SUFFIX, SWAP_SUFFIX, file_name,
 };
@@ -37,10 +38,10 @@ fn parse_file_name(name: &str) -> Option<(i64, FileKind)> {
     Some((digits.parse().ok().filter(|offset| *offset >= 0)?, kind))
 }
 
-/// Removes or renames each file that has a temporary suffix, and returns the files of the log. Only the gap
+/// Removes or renames each file that has a temporary suffix, and returns the files of the log. The gap
 /// mark is left alone. That file says up to which offset gaps come from compaction, and is named like a
-/// `.cleaned` file on purpose. The seal of `manager/seal.rs` shares its stem, and so stays too. The start
-/// note is named in the same way, but stays only with `keeps_start_note`.
+/// `.cleaned` file on purpose. The seal of `manager/seal.rs` shares its stem, and so stays too. The
+/// inventory is named in the same way. So is the start note, which stays only with `keeps_start_note`.
 pub(super) fn list_segment_files(
     files: &PartitionFiles,
     keeps_start_note: bool,
@@ -56,7 +57,7 @@ pub(super) fn list_segment_files(
         let stems = names.clone().filter_map(|name| name.strip_suffix(suffix));
         stems
             .filter_map(parse_file_name)
-            .filter(|file| *file != GAP_MARK && !(keeps_start_note && *file == START_NOTE))
+            .filter(|file| !([GAP_MARK, INVENTORY].contains(file) || keeps_start_note && *file == START_NOTE))
             .collect()
     };
 

@@ -1,36 +1,36 @@
 //! Loads one partition's folder at a start (Kafka's LogLoader).
 //!
 //! 1. `listing` finishes or undoes a cleaning that a crash interrupted.
+//!    `segments` opens what is left, and compares it with the inventory.
 //! 2. `split` splits the segments of old brokers whose offsets do not fit into an index.
 //! 3. `replay` recovers each segment that lacks an index and, after a crash, each segment from the recovery
 //!    point on. All other segments are trusted unread, as in Kafka. `unsound` says where a log ends.
-//! 4. The leader epochs and the producer state are brought in line with the segments.
+//! 4. The leader epochs (`epochs`) and the producer state are brought in line with the segments.
 //!
 //! After a clean shutdown only the tail of the active segment is read.
 
+mod epochs;
 mod listing;
 pub(super) mod progress;
 mod replay;
+mod segments;
 mod split;
 mod unsound;
 
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use uuid::Uuid;
 
-use self::listing::list_segment_files;
-use super::checkpoint::{
-    LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, PARTITION_METADATA_LENGTH, parse_epochs,
-    parse_partition_metadata,
-};
-use super::dirs::partition_files::{FileKind, PartitionFiles};
+use super::checkpoint::{PARTITION_METADATA, format_partition_metadata, parse_partition_metadata};
+use super::dirs::inventory::Inventory;
+use super::dirs::partition_files::PartitionFiles;
+use super::error::{is_unreadable, unless_disk_full};
 use super::leader_epoch_cache::LeaderEpochCache;
 use super::producer_state::ProducerState;
-use super::segment::batch_scanner::{PlacedBatch, unless_damaged};
-use super::segment::{LogSegment, Segments};
+use super::segment::Segments;
+use super::segment::batch_scanner::unless_damaged;
 use super::unified_log::RecoveredLog;
 use super::unified_log::epochs::EpochFile;
 use super::{LogConfig, LogError, TopicPartition, UnifiedLog};
@@ -50,6 +50,8 @@ pub(crate) struct CheckpointedOffsets {
     /// True if unflushed records have survived too, because the machine has not restarted since they were
     /// written. A file in the log directory, the boot marker, tells that.
     pub is_intact: bool,
+    /// True if the partition has no other replica, from which records that are cut off could come back.
+    pub is_only_copy: bool,
 }
 
 pub(crate) struct LogLoader {
@@ -57,8 +59,15 @@ pub(crate) struct LogLoader {
     topic_partition: TopicPartition,
     config: LogConfig,
     checkpointed: CheckpointedOffsets,
+    inventory: Option<Inventory>,
     segments: Segments,
+    /// Where the last segment ends, if the inventory lists it with its present size.
+    listed_end: Option<i64>,
     epochs: LeaderEpochCache,
+    /// The inventory confirms the epochs below this offset, so no batch overrules them.
+    epochs_known_to: i64,
+    /// The epoch of the batch that the recovery has read last.
+    previous_epoch: Option<i32>,
     /// How `leader-epoch-checkpoint` differs from `epochs`. If it `is_stale`, it has to be written again.
     epoch_file: EpochFile,
     /// The offsets of the producer snapshots.
@@ -81,8 +90,12 @@ impl LogLoader {
             topic_partition,
             config,
             checkpointed,
+            inventory: None,
             segments: Vec::new(),
+            listed_end: None,
             epochs: LeaderEpochCache::default(),
+            epochs_known_to: 0,
+            previous_epoch: None,
             epoch_file: EpochFile::default(),
             snapshots: BTreeSet::new(),
             first_unsynced: None,
@@ -91,8 +104,9 @@ impl LogLoader {
     }
 
     pub fn load(mut self, had_clean_shutdown: bool) -> Result<Arc<UnifiedLog>, LogError> {
+        self.read_inventory()?;
         self.open_segments(had_clean_shutdown)?;
-        let has_epoch_file = self.read_epochs()?;
+        let is_epoch_file_sound = self.read_epochs()?;
         // This is the log end as the files have it. A recovery of the last segment replaces it below.
         let found_end = self.read_end_offset()?;
         let is_clean = had_clean_shutdown && self.is_as_it_was_closed(found_end);
@@ -102,7 +116,7 @@ impl LogLoader {
             self.files.log_dir.mark_dirty();
             self.epoch_file.is_unsynced = true;
         }
-        self.split_overflowed_segments(found_end)?;
+        self.split_overflowed_segments(found_end.or(self.listed_end))?;
         let recovered_end = self.recover_segments(is_clean)?;
         let log_end_offset = self.ensure_active_segment(recovered_end.or(found_end))?;
         // A clean shutdown has flushed the whole log. After a crash, only the checkpointed part counts.
@@ -110,14 +124,26 @@ impl LogLoader {
             true => log_end_offset,
             false => log_end_offset.min(self.checkpointed.recovery_point),
         };
-        // Without an epoch file, only the epochs of the batches that the recovery has read are known. The
-        // flushed batches are not among those, so all are read now.
-        if !has_epoch_file && recovery_point > self.segments[0].base_offset() {
-            self.epochs = self.epochs_of_batches(NO_END_OFFSET)?;
-            self.epoch_file.is_stale = true;
-        }
-        self.restore_first_epochs()?;
+        self.complete_epochs(is_epoch_file_sound, recovery_point)?;
         self.finish(is_clean, recovery_point, log_end_offset)
+    }
+
+    /// The inventory's offsets count like a checkpoint's. Either may be the later one, or be lost.
+    fn read_inventory(&mut self) -> Result<(), LogError> {
+        self.inventory = self.files.read_inventory(&self.topic_partition)?;
+        if let Some(inventory) = &self.inventory {
+            let offsets = &mut self.checkpointed;
+            offsets.log_start_offset = offsets.log_start_offset.max(inventory.log_start_offset);
+            offsets.recovery_point = offsets.recovery_point.max(inventory.recovery_point);
+        }
+        Ok(())
+    }
+
+    fn discard_inventory(&mut self) -> Result<(), LogError> {
+        match self.inventory.take() {
+            Some(_) => self.files.remove_inventory(),
+            None => Ok(()),
+        }
     }
 
     /// The offset behind the last batch. It is `None` without a segment, or if the tail is torn or damaged.
@@ -125,54 +151,10 @@ impl LogLoader {
         let Some(last) = self.segments.last() else {
             return Ok(None);
         };
-        unless_damaged(last.read_next_offset()).map_err(self.files.failed("reading", last))
-    }
-
-    /// Fills `segments` and `snapshots`, and marks the indexes that need a rebuild as unusable.
-    fn open_segments(&mut self, had_clean_shutdown: bool) -> Result<(), LogError> {
-        let files = &self.files;
-        let noted_start = if had_clean_shutdown {
-            None
-        } else {
-            files.read_start_note()?
-        };
-        self.checkpointed.log_start_offset = self.checkpointed.log_start_offset.max(noted_start.unwrap_or(0));
-        let found = list_segment_files(files, noted_start.is_some())?;
-        // The walk goes backwards, so that each segment's end is known: it is the base offset of the next
-        // one. The end of the last segment is known only if a clean shutdown has left a recovery point.
-        let recovery_point = self.checkpointed.recovery_point;
-        let is_end_known = had_clean_shutdown && recovery_point > 0;
-        let mut end_offset = if is_end_known {
-            recovery_point
-        } else {
-            NO_END_OFFSET
-        };
-        for &(base_offset, kind) in found.iter().rev() {
-            let has = |kind| found.contains(&(base_offset, kind));
-            let path = files.path_of(base_offset, kind);
-            if kind == FileKind::ProducerSnapshot {
-                self.snapshots.insert(base_offset);
-            } else if !has(FileKind::Log) {
-                warn!("removing {}, which has no log file", path.display());
-                files.remove(&path)?;
-            } else if kind == FileKind::Log {
-                let failed = |error| files.log_dir.fail(&path, "opening", error);
-                let segment =
-                    LogSegment::open(files, base_offset, &self.config, has(FileKind::TransactionIndex))
-                        .map_err(failed)?;
-                let has_index_files = has(FileKind::OffsetIndex) && has(FileKind::TimeIndex);
-                let are_indexes_usable = has_index_files
-                    && segment.txn_index.sanity_check(end_offset).map_err(failed)?
-                    && !segment.has_stale_indexes().map_err(failed)?;
-                if !are_indexes_usable {
-                    segment.mark_indexes_unusable();
-                }
-                self.segments.push(segment);
-                end_offset = base_offset;
-            }
+        match unless_damaged(last.read_next_offset()) {
+            Err(error) if is_unreadable(&error) && self.listed_end.is_some() => Ok(None),
+            end => end.map_err(self.files.failed("reading", last)),
         }
-        self.segments.reverse();
-        Ok(())
     }
 
     /// A clean shutdown leaves whole batches that end at the recovery point. A log that was changed since
@@ -200,6 +182,7 @@ impl LogLoader {
             }
             let partition = &self.topic_partition;
             warn!("{partition}: the log ends at {end}, below its start {start}; emptying it");
+            self.discard_inventory()?;
             self.delete_segments_from(0)?;
             let had_epochs = self.epochs.truncate_from_end(0);
             self.epoch_file.is_stale |= had_epochs;
@@ -217,107 +200,32 @@ impl LogLoader {
         self.files.sync_folder()
     }
 
+    /// Returns `None` if `partition.metadata` is lost. The metadata then decides about the log.
     fn read_topic_id(&self) -> Result<Option<Uuid>, LogError> {
         let path = self.files.path(PARTITION_METADATA);
         let text = self.files.log_dir.read_text(&path)?.unwrap_or_default();
-        parse_partition_metadata(&text).or_else(|error| {
-            // The file is written without a sync, so a power loss before the first flush can cut it short.
-            if text.trim_end_matches('\0').len() < PARTITION_METADATA_LENGTH {
-                warn!("ignoring {}, which was never flushed: {error}", path.display());
-                return Ok(None);
-            }
-            let source = io::Error::new(io::ErrorKind::InvalidData, error);
-            Err(self.files.log_dir.fail(&path, "reading", source))
-        })
-    }
-
-    /// Returns false if the file is missing or damaged.
-    fn read_epochs(&mut self) -> Result<bool, LogError> {
-        let path = self.files.path(LEADER_EPOCH_CHECKPOINT);
-        let Some(text) = self.files.log_dir.read_text(&path)? else {
-            return Ok(false);
-        };
-        match parse_epochs(&text) {
-            Ok(entries) => {
-                self.epochs = LeaderEpochCache::from_entries(entries);
-                Ok(true)
-            }
-            Err(error) => {
-                warn!("rebuilding {} from the batches: {error}", path.display());
-                self.epoch_file.is_stale = true;
-                Ok(false)
+        // An operator may give a log another topic's id, but that does not differ in just one character.
+        if let Some(topic_id) = self.inventory.as_ref().and_then(|inventory| inventory.topic_id) {
+            let listed = format_partition_metadata(topic_id);
+            let differing = listed
+                .chars()
+                .zip(text.chars())
+                .filter(|(one, other)| one != other);
+            if differing.count() == 1 && listed.len() == text.chars().count() {
+                warn!("rebuilding {}: it has changed on disk", path.display());
+                unless_disk_full(self.files.log_dir.write_text(&path, &listed))?;
+                return Ok(Some(topic_id));
             }
         }
-    }
-
-    /// Reads the epochs of the batches below `end_offset`.
-    fn epochs_of_batches(&self, end_offset: i64) -> Result<LeaderEpochCache, LogError> {
-        let mut epochs = LeaderEpochCache::default();
-        for segment in self
-            .segments
-            .iter()
-            .take_while(|segment| segment.base_offset() < end_offset)
-        {
-            let failed = self.files.failed("reading", segment);
-            let mut scanner = segment.check_from(0, NO_END_OFFSET).map_err(&failed)?;
-            while let Some((PlacedBatch { header, .. }, _)) = scanner.next_sound().map_err(&failed)?
-                && header.base_offset < end_offset
-            {
-                let epoch = header.partition_leader_epoch;
-                if epochs.latest_epoch().is_none_or(|latest| epoch > latest) {
-                    epochs.assign(epoch, header.base_offset);
-                }
-            }
-        }
-        Ok(epochs)
-    }
-
-    /// Reads the epochs of the first batches again if the known epochs begin above the log start offset. For
-    /// example, the records below 50 are deleted, and the epoch file then begins at 50. After a power loss,
-    /// the checkpoint still has the log start 0. Without the epochs of 0 to 49, a leader could not see a
-    /// follower's log diverge there.
-    fn restore_first_epochs(&mut self) -> Result<(), LogError> {
-        let segment = &self.segments[0];
-        let log_start_offset = self.checkpointed.log_start_offset.max(segment.base_offset());
-        let first_known = self.epochs.entries().first().map(|entry| entry.start_offset);
-        let Some(first_known) = first_known.filter(|offset| *offset > log_start_offset) else {
-            return Ok(());
-        };
-        let first_batch = segment
-            .check_from(0, NO_END_OFFSET)
-            .and_then(|mut scanner| scanner.next_sound())
-            .map_err(self.files.failed("reading", segment))?;
-        // Old message formats never had epochs, and must not be read again at every start.
-        if first_batch.is_some_and(|(batch, _)| batch.header.partition_leader_epoch < 0) {
-            return Ok(());
-        }
-        let restored = self.epochs_of_batches(first_known)?;
-        self.epoch_file.is_stale |= !restored.is_empty();
-        self.epochs = LeaderEpochCache::from_entries([restored.entries(), self.epochs.entries()].concat());
-        Ok(())
-    }
-
-    /// Drops the epochs that lie outside the log.
-    fn trim_epochs(&mut self, log_end_offset: i64) {
-        // First go the epochs that begin above the log end. The `+ 1` spares one that begins right at it.
-        let had_later_epochs = self.epochs.truncate_from_end(log_end_offset.saturating_add(1));
-        // A leader that wrote nothing left its epoch right at the log end. Every start drops such an epoch,
-        // so this alone does not make the file stale. `epoch_file` only notes that the file still has it.
-        let latest_epoch = self.epochs.latest_epoch();
-        let had_empty_epoch = self.epochs.truncate_from_end(log_end_offset);
-        if had_empty_epoch {
-            self.epoch_file.dropped_epoch = latest_epoch;
-            self.epoch_file.differs_from = Some(log_end_offset);
-        }
-        self.epoch_file.is_stale |= had_later_epochs;
-        let log_start_offset = self.log_start_offset();
-        if self.epochs.truncate_from_start(log_start_offset) {
-            self.epoch_file.differs_from = Some(0);
-        }
+        // The file is written without a sync, so a power loss before the first flush can cut it short too.
+        Ok(parse_partition_metadata(&text).unwrap_or_else(|error| {
+            warn!("ignoring {}: {error}", path.display());
+            None
+        }))
     }
 
     /// Only a log that keeps old segments in remote storage can start below its first segment. Its topic then
-    /// has a tier policy, or had one, which a file in the folder (the tier mark) remembers.
+    /// has a tier policy, or had one, which a file in the folder (the tier mark) and the inventory remember.
     fn log_start_offset(&self) -> i64 {
         let is_tiered = self
             .files
@@ -325,7 +233,15 @@ impl LogLoader {
             .tier_policy(&self.topic_partition.topic)
             .is_some();
         let checkpointed = self.checkpointed.log_start_offset;
-        match is_tiered || self.files.has_tier_mark() {
+        let had_remote_part = self.inventory.as_ref().is_some_and(|inventory| {
+            let first_base = self.segments[0].base_offset();
+            inventory.log_start_offset < first_base
+                && inventory
+                    .segments
+                    .first()
+                    .is_some_and(|first| first.offsets.start == first_base)
+        });
+        match is_tiered || had_remote_part && self.files.context.has_tiers() || self.files.has_tier_mark() {
             true => checkpointed,
             false => checkpointed.max(self.segments[0].base_offset()),
         }
@@ -359,14 +275,30 @@ impl LogLoader {
         for stray in ProducerState::stray_snapshots(&self.snapshots, &bases) {
             self.files.remove_snapshot(&mut producer_state, stray)?;
         }
-        self.files
-            .load_producers(&mut producer_state, &self.segments, offsets.clone(), is_clean)?;
+        // kavka writes a snapshot at each clean shutdown. So if it has left an inventory, none means a loss.
+        let has_all_snapshots = is_clean && self.inventory.is_none();
+        self.files.load_producers(
+            &mut producer_state,
+            &self.segments,
+            offsets.clone(),
+            has_all_snapshots,
+        )?;
         // The next flush has to begin at the first segment whose indexes are not durable.
         let recovery_point = self
             .first_unsynced
             .map_or(recovery_point, |first| first.min(recovery_point));
+        let topic_id = self.read_topic_id()?;
+        let listed = self
+            .inventory
+            .as_ref()
+            .map(|it| (it.log_start_offset, it.recovery_point));
+        if listed.is_some_and(|(_, listed_point)| listed_point > recovery_point) {
+            self.discard_inventory()?;
+        }
+        let is_inventory_current = listed == Some((offsets.start, recovery_point));
         let log = UnifiedLog::from_recovered(RecoveredLog {
-            topic_id: self.read_topic_id()?,
+            topic_id,
+            inventory: self.inventory.map(|it| crc32c::crc32c(it.format().as_bytes())),
             topic_partition: self.topic_partition,
             files: self.files,
             config: self.config,
@@ -381,11 +313,16 @@ impl LogLoader {
         })?;
         // The records below the first segment were deleted or tiered, so they are committed.
         log.update_high_watermark(self.checkpointed.high_watermark.max(bases[0]));
+        if !is_inventory_current {
+            log.update_inventory_soon();
+        }
         Ok(log)
     }
 }
 
 #[cfg(test)]
 mod damage_test;
+#[cfg(test)]
+mod one_fault_test;
 #[cfg(test)]
 mod recovery_test;

@@ -3,7 +3,8 @@ use std::path::{Path, PathBuf};
 use bytes::{Bytes, BytesMut};
 
 use super::*;
-use crate::dirs::partition_files::file_name;
+use crate::dirs::inventory::inventory_name;
+use crate::dirs::partition_files::{FileKind, file_name};
 use crate::log_manager_test::{TestClock, batch, config_with, open_manager};
 use crate::{AppendOrigin, FetchIsolation, LogManager};
 use kavka_io::disk::{Disk, OpenMode};
@@ -67,6 +68,7 @@ fn names(disk: &SimDisk) -> Vec<String> {
         .unwrap()
         .into_iter()
         .map(|(name, _)| name.to_string_lossy().into_owned())
+        .filter(|name| *name != inventory_name())
         .collect();
     names.sort();
     names

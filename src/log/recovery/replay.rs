@@ -1,24 +1,27 @@
 //! Recovers segments: checks every batch, and rebuilds indexes, leader epochs and producer snapshots.
 //!
-//! No power loss can have torn a segment that was flushed, or that is closed and in an intact directory. Such
-//! a segment counts as whole.
+//! No power loss can have torn a segment that was flushed, that the inventory lists with its size, or that is
+//! closed and in an intact directory. Such a segment counts as whole.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::epochs::is_epoch_out_of_order;
 use super::{CheckpointedOffsets, LogLoader, NO_END_OFFSET};
 use crate::LogError;
 use crate::error::unless_disk_full;
 use crate::producer_state::ProducerState;
 use crate::producer_state::files::{complete_transaction, replay_batch};
-use crate::segment::damage::DamagedRange;
+use crate::segment::damage::{CheckingScanner, DamagedRange};
 use crate::segment::{LogSegment, floor_segment};
 use kavka_io::disk::is_inaccessible;
 use kavka_io::switches::{Rule, is_off};
 use kavka_record::BatchHeader;
 use kavka_telemetry::{info, warn};
+
+const UNLIKELY_GAP_MIN: i64 = 256;
 
 /// True if the indexes of a durable segment must be rebuilt. A segment whose file cannot be opened is
 /// skipped, so that it does not fail the start. Its first read reports the error.
@@ -124,7 +127,9 @@ impl LogLoader {
         let segment = Arc::clone(&self.segments[index]);
         let (base_offset, path) = (segment.base_offset(), segment.path());
         let next_base = self.segments.get(index + 1).map(|next| next.base_offset());
-        let is_whole = is_durable || (self.checkpointed.is_intact && next_base.is_some());
+        let known_end = next_base.or(self.listed_end);
+        let is_whole =
+            is_durable || known_end.is_some() && (self.checkpointed.is_intact || next_base.is_none());
         // `producers_before` deletes each snapshot in `self.snapshots` that lies beyond the base offset,
         // because it may describe lost records. A whole segment has lost none, so the later snapshots are
         // taken off that list until the end of this function.
@@ -138,8 +143,8 @@ impl LogLoader {
             info!("recovering the unflushed segment {}", path.display());
         }
         let mut state = self.producers_before(index)?;
-        let replayed = match next_base {
-            Some(base) if is_whole => self.replay_whole_segment(index, is_durable, base, &mut state),
+        let replayed = match known_end {
+            Some(_) if is_whole => self.replay_whole_segment(index, is_durable, &mut state),
             _ => self.replay_batches(index, is_durable, &mut state),
         };
         let size = replayed.map_err(self.files.failed("recovering", &segment))?;
@@ -195,12 +200,11 @@ impl LogLoader {
         &mut self,
         index: usize,
         is_durable: bool,
-        next_base: i64,
         state: &mut ProducerState,
     ) -> io::Result<u64> {
         let segment = Arc::clone(&self.segments[index]);
         let txn_index = &segment.txn_index;
-        let aborted = match txn_index.is_present() && txn_index.sanity_check(next_base)? {
+        let aborted = match txn_index.check()? {
             true => txn_index.all()?,
             false => Vec::new(),
         };
@@ -222,7 +226,8 @@ impl LogLoader {
         let segment = &*Arc::clone(&self.segments[index]);
         let next_base = self.segments.get(index + 1).map(|next| next.base_offset());
         // The page cache may hold unflushed records that never reached the device, so they are read anew.
-        if !is_durable && segment.size() > 0 {
+        let is_flushed = is_durable || next_base.is_none() && self.listed_end.is_some();
+        if !is_flushed && segment.size() > 0 {
             segment.drop_cache_from(self.checkpointed.recovery_point)?;
         }
         segment.start_recovery(is_durable)?;
@@ -231,20 +236,34 @@ impl LogLoader {
         if segment.size() == 0 {
             return Ok(0);
         }
-        // Everything below `durable_end` was flushed. A batch that reaches `offset_limit` counts as damaged.
-        // Only a whole segment has that limit, because only it surely ends where the next one begins.
-        let recovery_point = self.checkpointed.recovery_point;
-        let (durable_end, offset_limit) = match next_base {
-            Some(next_base) if is_durable => (next_base, next_base),
-            Some(next_base) if self.checkpointed.is_intact => (recovery_point, next_base),
-            _ => (recovery_point, NO_END_OFFSET),
-        };
+        let (durable_end, offset_limit) = self.bounds_of(next_base, is_durable);
         let mut scanner = segment.check_from(0, offset_limit)?;
+        if is_flushed {
+            scanner = scanner.passing_unreadable_blocks();
+        }
         let mut size = 0;
         while size < segment.size() {
-            if let Some((batch, bytes)) = scanner.next_if_sound()? {
-                segment.index_batch(&batch, &mut max_timestamp)?;
-                self.replay_epoch(&batch.header, durable_end);
+            if let Some((mut batch, bytes)) = scanner.next_if_sound()? {
+                let is_last = next_base.is_none() && batch.end() == segment.size();
+                let has_moved = is_last && self.has_moved(&batch.header, state.map_end_offset());
+                if has_moved {
+                    batch.header.base_offset = state.map_end_offset();
+                }
+                let next_epoch = self.next_epoch(index, &mut scanner, batch.end())?;
+                let has_wrong_epoch = is_epoch_out_of_order(&batch.header, self.previous_epoch, next_epoch);
+                if has_moved || has_wrong_epoch {
+                    // The checksum is right, so the batch still counts for the producers.
+                    segment.report_damage(DamagedRange {
+                        bytes: batch.position..batch.end(),
+                        offsets: batch.header.base_offset..batch.header.next_offset(),
+                    });
+                } else {
+                    segment.index_batch(&batch, &mut max_timestamp)?;
+                }
+                if !has_wrong_epoch {
+                    self.replay_epoch(&batch.header, durable_end);
+                    self.previous_epoch = Some(batch.header.partition_leader_epoch);
+                }
                 self.has_seen_gaps |= batch.header.base_offset > state.map_end_offset();
                 if let Some(completed) = replay_batch(state, segment, &batch, &bytes) {
                     complete_transaction(state, &completed, segment)?;
@@ -265,17 +284,50 @@ impl LogLoader {
         Ok(size)
     }
 
-    /// Above `durable_end` the batch overrules the epoch file, which may be older than a truncation. Below it
-    /// the file is right, and a correction would drop the epochs of later segments.
-    fn replay_epoch(&mut self, header: &BatchHeader, durable_end: i64) {
-        let (epoch, offset) = (header.partition_leader_epoch, header.base_offset);
-        let is_new = match offset < durable_end {
-            true => self.epochs.latest_epoch().is_none_or(|latest| epoch > latest),
-            false => Some(epoch) != self.epochs.epoch_for_offset(offset),
-        };
-        if is_new {
-            let has_changed = self.epochs.assign(epoch, offset);
-            self.epoch_file.is_stale |= has_changed;
+    /// Returns the offset below which everything was flushed, and the one at which a batch counts as damaged.
+    /// Only a whole segment has that limit, because only it surely ends where the next one begins.
+    fn bounds_of(&self, next_base: Option<i64>, is_durable: bool) -> (i64, i64) {
+        let recovery_point = self.checkpointed.recovery_point;
+        match next_base {
+            Some(next_base) if is_durable => (next_base, next_base),
+            Some(next_base) if self.checkpointed.is_intact => (recovery_point, next_base),
+            Some(_) => (recovery_point, NO_END_OFFSET),
+            // With a limit, damage at the log's end is kept. Without one it is cut off, and fetched again.
+            None => {
+                let limit = self.listed_end.filter(|_| self.checkpointed.is_only_copy);
+                (recovery_point, limit.unwrap_or(NO_END_OFFSET))
+            }
         }
+    }
+
+    /// The epoch of the batch behind the scanner, if no power loss can have left other bytes there.
+    fn next_epoch(
+        &self,
+        index: usize,
+        scanner: &mut CheckingScanner,
+        position: u64,
+    ) -> io::Result<Option<i32>> {
+        match self.segments.get(index + 1) {
+            _ if !self.checkpointed.is_intact => Ok(None),
+            Some(next) if position == self.segments[index].size() && next.damaged_ranges().is_empty() => {
+                next.check_from(0, NO_END_OFFSET)?.next_epoch()
+            }
+            _ => scanner.next_epoch(),
+        }
+    }
+
+    /// True if a flipped bit has moved the log's last batch, which should begin at `expected`. No later batch
+    /// can show that, and a log may have real gaps. So a checkpoint must say where the batch ends, or the gap
+    /// must be too wide to be a power of two by chance.
+    fn has_moved(&self, header: &BatchHeader, expected: i64) -> bool {
+        let (gap, end) = (header.base_offset - expected, header.next_offset());
+        let known_ends = [self.checkpointed.recovery_point, self.checkpointed.high_watermark];
+        let is_one_bit = gap > 0 && (header.base_offset ^ expected).count_ones() == 1;
+        if !is_one_bit || header.magic < 2 || known_ends.contains(&end) {
+            return false;
+        }
+        let is_marked = self.files.context.is_marked(&self.topic_partition, &self.config);
+        let may_have_gaps = self.has_seen_gaps || self.config.is_compacted() || is_marked;
+        known_ends.contains(&(end - gap)) || !may_have_gaps && gap >= UNLIKELY_GAP_MIN
     }
 }

@@ -41,7 +41,8 @@ impl LogLoader {
             let segment = Arc::clone(&self.segments[index]);
             let next_base = self.segments.get(index + 1).map(|next| next.base_offset());
             // Only a segment whose end is too far away or unknown has to be read.
-            if next_base.or(log_end_offset).is_some_and(|end| segment.fits(end)) {
+            let fits = next_base.or(log_end_offset).is_some_and(|end| segment.fits(end));
+            if fits || !segment.damaged_ranges().is_empty() {
                 continue;
             }
             let starts = part_starts(&segment, next_base).map_err(self.files.failed("reading", &segment))?;

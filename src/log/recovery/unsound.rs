@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | below the recovery point | goes on, because the disk has damaged the batch. Kafka cuts the segment. |
 //! | in a closed segment of an intact directory | goes on, because there was no power loss to tear it |
+//! | before a sound batch of an only copy, in an intact directory | goes on, for the same reason |
 //! | elsewhere | ends, as in Kafka |
 //!
 //! The end of a process can only leave the last batch unfinished, so the boot marker of an intact directory
@@ -37,8 +38,9 @@ impl LogLoader {
         let is_whole_segment_flushed = next.is_some_and(|next| next.base_offset() == durable_end);
         let is_flushed = offset < durable_end || is_whole_segment_flushed;
         let is_closed_and_intact = is_intact && next.is_some();
-        // Only in these three cases can the damage be something other than the loss of unflushed records.
-        let may_have_other_cause = is_flushed || is_cut_short || is_closed_and_intact;
+        let is_intact_only_copy = is_intact && self.checkpointed.is_only_copy;
+        // Only in these cases can the damage be something other than the loss of unflushed records.
+        let may_have_other_cause = is_flushed || is_cut_short || is_closed_and_intact || is_intact_only_copy;
         if !may_have_other_cause {
             self.give_up_intactness()?;
             return Ok(None);
@@ -61,7 +63,13 @@ impl LogLoader {
                 return Ok(Some(range));
             }
         }
-        // The third row. An unfinished write was never acknowledged, so with it the directory stays intact.
+        // The third row. No replica can diverge from this log, so its epochs do not matter. A write that is
+        // cut short is left out, because its records may hold a batch.
+        let is_followed = range.bytes.end < segment.size() || next.is_some();
+        if is_intact_only_copy && is_followed && !is_cut_short {
+            return Ok(Some(range));
+        }
+        // The last row. An unfinished write was never acknowledged, so with it the directory stays intact.
         let is_unfinished_write = is_cut_short && is_unfinished(segment, &range)?;
         if !is_unfinished_write {
             self.give_up_intactness()?;

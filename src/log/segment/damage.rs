@@ -59,6 +59,12 @@ pub struct CheckingScanner {
 }
 
 impl CheckingScanner {
+    /// Makes blocks that cannot be read count as damage.
+    pub(crate) fn passing_unreadable_blocks(mut self) -> Self {
+        self.scanner = self.scanner.passing_unreadable_blocks();
+        self
+    }
+
     /// The position of the next batch.
     pub fn position(&self) -> u64 {
         self.scanner.position()
@@ -270,8 +276,9 @@ impl LogSegment {
         extent: Extent,
         pace: Pace<'_>,
     ) -> io::Result<Option<Vec<DamagedRange>>> {
-        let mut checking = self.check_within(0, extent, BULK_READ_BYTES)?;
-        checking.scanner = checking.scanner.passing_unreadable_blocks();
+        let mut checking = self
+            .check_within(0, extent, BULK_READ_BYTES)?
+            .passing_unreadable_blocks();
         let (mut damage, mut position) = (Vec::new(), 0);
         while let Some(scanned) = checking.scan()? {
             if let Scanned::Damaged(range) = scanned {

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 
 use crate::dirs::open_file_cache::FileHandle;
+use crate::error::is_unreadable;
 use kavka_io::no_wait;
 
 /// A search reads this many entries at once.
@@ -34,6 +35,8 @@ const UNKNOWN: usize = usize::MAX;
 pub struct IndexFile<const N: usize> {
     handle: Arc<FileHandle>,
     entries: AtomicUsize,
+    /// The file must have at least so many entries when it is first read.
+    expected: AtomicUsize,
     /// The number of entries changes only under this lock.
     cached: Mutex<CachedEntries<N>>,
 }
@@ -103,6 +106,7 @@ impl<const N: usize> IndexFile<N> {
         Self {
             handle,
             entries: AtomicUsize::new(UNKNOWN),
+            expected: AtomicUsize::new(0),
             cached: Mutex::default(),
         }
     }
@@ -130,6 +134,23 @@ impl<const N: usize> IndexFile<N> {
         }
     }
 
+    pub fn expect_entries(&self, entries: usize) {
+        self.expected.store(entries, Ordering::Release);
+    }
+
+    /// Like `entries`, but for a file that was not read yet it gives the number that is expected. If none is,
+    /// the file's present length counts from now on.
+    pub fn count_without_reading(&self) -> usize {
+        let entries = self.entries.load(Ordering::Acquire);
+        if entries != UNKNOWN {
+            return entries;
+        }
+        if self.expected.load(Ordering::Acquire) == 0 {
+            self.expect_entries(self.handle.file_len().unwrap_or(0) as usize / N);
+        }
+        self.expected.load(Ordering::Acquire)
+    }
+
     pub fn last(&self) -> io::Result<Option<[u8; N]>> {
         if self.entries()? == 0 {
             return Ok(None);
@@ -146,6 +167,12 @@ impl<const N: usize> IndexFile<N> {
         let file = self.handle.get()?;
         let slots = (file.len()? / N as u64) as usize;
         let entries = self.count_before_padding(slots)?;
+        if entries < self.expected.load(Ordering::Acquire) {
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidInput,
+                "the index has lost entries",
+            ));
+        }
         let last = match entries {
             0 => None,
             _ => Some(self.read_written(entries - 1)?),
@@ -174,9 +201,17 @@ impl<const N: usize> IndexFile<N> {
         Ok(low)
     }
 
+    /// `InvalidInput` has the index rebuilt, where the device's own error would take the directory offline.
+    fn read_at(&self, bytes: &mut [u8], slot: usize) -> io::Result<usize> {
+        match self.handle.get()?.read_at(bytes, (slot * N) as u64) {
+            Err(error) if is_unreadable(&error) => Err(io::Error::new(io::ErrorKind::InvalidInput, error)),
+            read => read,
+        }
+    }
+
     fn read_written(&self, slot: usize) -> io::Result<[u8; N]> {
         let mut entry = [0u8; N];
-        self.handle.get()?.read_at(&mut entry, (slot * N) as u64)?;
+        self.read_at(&mut entry, slot)?;
         Ok(entry)
     }
 
@@ -243,7 +278,7 @@ impl<const N: usize> IndexFile<N> {
     fn read_block(&self, slots: std::ops::Range<usize>) -> io::Result<Vec<[u8; N]>> {
         let mut block = vec![[0u8; N]; slots.len()];
         let bytes = block.as_flattened_mut();
-        let read = self.handle.get()?.read_at(bytes, (slots.start * N) as u64)?;
+        let read = self.read_at(bytes, slots.start)?;
         block.truncate(read / N);
         Ok(block)
     }

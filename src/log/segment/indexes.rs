@@ -73,7 +73,7 @@ impl LogSegment {
             return Ok(None);
         }
         match work() {
-            // With `InvalidInput` an index refuses an entry that does not follow its last one.
+            // With `InvalidInput` an index says that it is unreadable, or refuses an entry out of order.
             Err(error) if is_inaccessible(&error) || error.kind() == io::ErrorKind::InvalidInput => {
                 self.mark_indexes_unusable();
                 Ok(None)

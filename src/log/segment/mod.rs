@@ -163,17 +163,23 @@ impl LogSegment {
         Ok(Arc::new(segment))
     }
 
-    /// Takes over an existing segment. Its files are opened when they are first needed.
+    /// Takes over an existing segment. Its files are opened when they are first needed. If its file lacks
+    /// some or all of `size_min` bytes, it has that size all the same, and true is returned with it.
     pub fn open(
         files: &PartitionFiles,
         base_offset: i64,
         config: &LogConfig,
         has_txn_index: bool,
-    ) -> io::Result<Arc<Self>> {
+        size_min: u64,
+    ) -> io::Result<(Arc<Self>, bool)> {
         let mut segment = Self::new(files, base_offset, config, has_txn_index);
-        segment.size.store(segment.log.file_len()?, Ordering::Release);
+        let length = match segment.log.file_len() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && size_min > 0 => 0,
+            length => length?,
+        };
+        segment.size.store(length.max(size_min), Ordering::Release);
         segment.fillers = Fillers::of_existing_file(segment.size());
-        Ok(Arc::new(segment))
+        Ok((Arc::new(segment), length < size_min))
     }
 
     pub fn base_offset(&self) -> i64 {

@@ -156,9 +156,13 @@ impl LogSegment {
 
     /// Returns an offset above those of all batches before `position`, if the index has one.
     pub fn offset_bound_at(&self, position: u64) -> io::Result<Option<i64>> {
-        Ok(self
-            .with_indexes(|| self.offset_index.first_at_or_after_position(position))?
-            .flatten())
+        let bound = self.with_indexes(|| self.offset_index.first_at_or_after_position(position))?;
+        let Some(bound) = bound.flatten() else {
+            return Ok(None);
+        };
+        // A bound that damage has lowered would hide aborted transactions, so its batch must confirm it.
+        let batch = unless_damaged(self.translate_offset(bound))?.flatten();
+        Ok(batch.filter(|batch| batch.position >= position).map(|_| bound))
     }
 
     /// Returns the offset after the last batch. Fails if the file does not end with that batch.

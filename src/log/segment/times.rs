@@ -1,8 +1,8 @@
 //! A segment's timestamps: the first one, the largest one, and the search for a record by time.
 //!
 //! Kafka trusts a time index whatever it holds. Here an entry is used only if its batch has that timestamp,
-//! because a wrong entry could make retention delete a young segment. An index that merely lacks its last
-//! entries is still trusted, as in Kafka.
+//! because a wrong entry could make retention delete a young segment. The inventory shows if the index
+//! lacks its last entries.
 
 use std::io;
 use std::ops::ControlFlow;

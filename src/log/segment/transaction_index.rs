@@ -3,11 +3,10 @@
 //! An entry has 34 bytes: the version (i16, 0), then producer id, first offset, last offset and last stable
 //! offset (i64 each). Entries are in the order of their markers. The file is created with the first entry.
 //!
-//! No checksum covers an entry, and a wrong one would hide records or expose aborted ones. An index with
-//! impossible entries is therefore never used: reads fail, and the next start rebuilds it.
-//!
-//! The first read checks the whole file and keeps a summary of each block of entries. Later reads use the
-//! summaries to find the blocks that they need, and check only those again.
+//! The file has no checksum, and a wrong entry would hide records or expose aborted ones. So memory holds a
+//! summary and a checksum of each block of entries, and a start compares those with the inventory. A read
+//! finds its blocks by the summaries, and checks them. After a mismatch, reads fail until the index is
+//! rebuilt.
 //!
 //! An entry that a full disk refuses waits in memory, where readers see it. It is written before the next
 //! append to the segment. If the process dies first, the recovery finds the marker in the log.
@@ -18,14 +17,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{Buf, BufMut};
-use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLock};
 
 use super::LogSegment;
 use crate::AbortedTransaction;
 use crate::dirs::open_file_cache::FileHandle;
-use kavka_io::disk::{DiskFile, is_inaccessible, is_no_space};
+use crate::error::is_unreadable;
+use kavka_io::disk::{is_inaccessible, is_no_space};
 use kavka_io::no_wait;
-use kavka_telemetry::error;
+use kavka_telemetry::warn;
 
 const ENTRY_SIZE: usize = 34;
 const BLOCK_ENTRIES: usize = 128;
@@ -98,21 +98,52 @@ fn are_possible(entries: &[AbortedTxn], markers: Range<i64>) -> bool {
         })
 }
 
-/// Describes a full block of entries.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Describes a block of entries. Only the last block of a file can have fewer than `BLOCK_ENTRIES`.
+#[derive(Debug, Clone, Copy)]
 struct BlockSummary {
+    entries: usize,
+    checksum: u32,
     first_offset_min: i64,
     last: AbortedTxn,
 }
 
-impl BlockSummary {
-    /// Returns `None` if the block is not full.
-    fn of(entries: &[AbortedTxn]) -> Option<Self> {
-        Some(Self {
-            first_offset_min: entries.iter().map(|txn| txn.first_offset).min()?,
-            last: *entries.get(BLOCK_ENTRIES - 1)?,
-        })
+/// What the index must hold.
+#[derive(Debug, Default)]
+struct IndexContent {
+    blocks: Vec<BlockSummary>,
+    /// Entries that are not in the file yet.
+    pending: Vec<AbortedTxn>,
+}
+
+impl IndexContent {
+    /// Notes that the file has these entries behind its earlier ones.
+    fn add_written(&mut self, bytes: &[u8]) {
+        for (entry, txn) in bytes.chunks_exact(ENTRY_SIZE).zip(decode_all(bytes)) {
+            let open = self.blocks.pop_if(|block| block.entries < BLOCK_ENTRIES);
+            self.blocks.push(BlockSummary {
+                entries: open.map_or(0, |block| block.entries) + 1,
+                checksum: crc32c::crc32c_append(open.map_or(0, |block| block.checksum), entry),
+                first_offset_min: open
+                    .map_or(i64::MAX, |block| block.first_offset_min)
+                    .min(txn.first_offset),
+                last: txn,
+            });
+        }
     }
+
+    fn written_bytes(&self) -> u64 {
+        let in_last = self.blocks.last().map_or(0, |block| block.entries * ENTRY_SIZE);
+        (self.blocks.len().saturating_sub(1) * BLOCK_SIZE + in_last) as u64
+    }
+}
+
+/// It ends before the first entry that is cut short or of another version.
+fn decode_all(bytes: &[u8]) -> Vec<AbortedTxn> {
+    bytes.chunks(ENTRY_SIZE).map_while(AbortedTxn::decode).collect()
+}
+
+fn is_lost(error: &io::Error) -> bool {
+    is_inaccessible(error) || is_unreadable(error)
 }
 
 /// Collects the aborted transactions that overlap `offsets`, from entries that come in order.
@@ -143,25 +174,25 @@ pub struct TransactionIndex {
     base_offset: i64,
     /// True if the file exists.
     present: AtomicBool,
-    /// Entries that are not in the file yet. This lock is never held during I/O.
-    pending: Mutex<Vec<AbortedTxn>>,
-    /// Held while pending entries are written or truncated.
+    /// This lock is never held during I/O.
+    content: Mutex<IndexContent>,
+    /// Held while the file changes.
     writing: Mutex<()>,
-    /// Describes the file's full blocks, from the first on. The file shrinks only under this lock, which
-    /// appends never take.
-    summaries: RwLock<Vec<BlockSummary>>,
+    /// Written entries go only under this lock. Reads share it, and appends never take it.
+    shrinking: RwLock<()>,
     was_found_damaged: AtomicBool,
 }
 
 impl TransactionIndex {
+    /// If the file is `present`, `load` must follow.
     pub fn new(handle: Arc<FileHandle>, base_offset: i64, present: bool) -> Self {
         Self {
             handle,
             base_offset,
             present: AtomicBool::new(present),
-            pending: Mutex::default(),
+            content: Mutex::default(),
             writing: Mutex::default(),
-            summaries: RwLock::default(),
+            shrinking: RwLock::default(),
             was_found_damaged: AtomicBool::new(false),
         }
     }
@@ -178,107 +209,88 @@ impl TransactionIndex {
         self.was_found_damaged.load(Ordering::Acquire)
     }
 
-    /// Returns all entries. Fails with `InvalidData` if the file is damaged.
-    pub fn all(&self) -> io::Result<Vec<AbortedTxn>> {
-        // The pending entries are copied before the file is read, so that none is missed on its way there.
-        let mut pending = self.pending.lock().clone();
-        let mut all = self.written()?;
-        pending.retain(|txn| !all.contains(txn));
-        all.append(&mut pending);
-        Ok(all)
+    /// True if the segment surely has no aborted transaction.
+    pub fn is_empty(&self) -> bool {
+        let content = self.content.lock();
+        content.blocks.is_empty() && content.pending.is_empty() && !self.was_found_damaged()
     }
 
-    fn written(&self) -> io::Result<Vec<AbortedTxn>> {
-        self.read_file(i64::MAX)?.ok_or_else(|| self.report_damage())
+    /// Reads the file at a start. It counts as damaged unless it holds only whole entries that are possible
+    /// in a segment that ends at `end_offset`.
+    pub fn load(&self, end_offset: i64) -> io::Result<()> {
+        if !self.is_present() {
+            return Ok(());
+        }
+        let bytes = match self.handle.disk().read(&self.handle.path()) {
+            Err(error) if is_lost(&error) => None,
+            bytes => Some(bytes?),
+        };
+        let bytes = bytes.filter(|bytes| {
+            let entries = decode_all(bytes);
+            entries.len() * ENTRY_SIZE == bytes.len() && are_possible(&entries, self.base_offset..end_offset)
+        });
+        self.set_written(bytes.as_deref().unwrap_or_default());
+        self.was_found_damaged.store(bytes.is_none(), Ordering::Release);
+        Ok(())
+    }
+
+    fn set_written(&self, bytes: &[u8]) {
+        let mut content = IndexContent::default();
+        content.add_written(bytes);
+        *self.content.lock() = content;
+        self.was_found_damaged.store(false, Ordering::Release);
+    }
+
+    /// Stands for what the file must hold. It is `None` if the index is damaged.
+    pub fn checksum(&self) -> Option<u32> {
+        let add = |sum, block: &BlockSummary| crc32c::crc32c_append(sum, &block.checksum.to_be_bytes());
+        (!self.was_found_damaged()).then(|| self.content.lock().blocks.iter().fold(0, add))
+    }
+
+    /// Makes the index count as damaged unless it has the checksum that an earlier process has found.
+    pub fn expect_checksum(&self, expected: Option<u32>) {
+        if self.checksum() != expected {
+            self.was_found_damaged.store(true, Ordering::Release);
+        }
+    }
+
+    /// Reads the whole file, and returns false if it is damaged.
+    pub fn check(&self) -> io::Result<bool> {
+        match self.all() {
+            Err(_) if self.was_found_damaged() => Ok(false),
+            all => all.map(|_| true),
+        }
+    }
+
+    /// Returns all entries. Fails with `InvalidData` if the file is damaged.
+    pub fn all(&self) -> io::Result<Vec<AbortedTxn>> {
+        Ok(self.collect_aborted_txns(i64::MIN, i64::MAX)?.0)
     }
 
     /// Notes and logs the damage once, and returns the error for the caller.
     fn report_damage(&self) -> io::Error {
         if !self.was_found_damaged.swap(true, Ordering::AcqRel) {
-            error!(
-                "{} is damaged or unreadable, and read_committed fetches that need it get \
-                 CORRUPT_MESSAGE. Restart the node to rebuild it",
+            warn!(
+                "rebuilding {}, which is damaged or unreadable",
                 self.handle.path().display()
             );
         }
         io::Error::new(io::ErrorKind::InvalidData, "damaged transaction index")
     }
 
-    /// Returns what the file has of a block. `previous` is the last entry before it.
-    fn read_block(
-        &self,
-        file: &dyn DiskFile,
-        number: usize,
-        previous: Option<AbortedTxn>,
-    ) -> io::Result<Vec<AbortedTxn>> {
-        let mut bytes = [0u8; BLOCK_SIZE];
-        let read = file.read_at(&mut bytes, (number * BLOCK_SIZE) as u64)?;
-        // `previous` is checked with the block, so that the order also holds across blocks, and then dropped.
-        let mut entries: Vec<AbortedTxn> = Vec::new();
-        entries.extend(previous);
-        for entry in bytes[..read].chunks_exact(ENTRY_SIZE) {
-            entries.push(AbortedTxn::decode(entry).ok_or_else(|| self.report_damage())?);
+    fn read_block(&self, number: usize, block: &BlockSummary) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; block.entries * ENTRY_SIZE];
+        let file = self.handle.get();
+        match file.and_then(|file| file.read_at(&mut bytes, (number * BLOCK_SIZE) as u64)) {
+            Ok(read) if read == bytes.len() && crc32c::crc32c(&bytes) == block.checksum => Ok(bytes),
+            Err(error) if !is_lost(&error) => Err(error),
+            _ => Err(self.report_damage()),
         }
-        if !are_possible(&entries, self.base_offset..i64::MAX) {
-            return Err(self.report_damage());
-        }
-        if previous.is_some() {
-            entries.remove(0);
-        }
-        Ok(entries)
-    }
-
-    /// Returns the summaries, after adding those of the blocks that have become full.
-    fn update_summaries(&self, file: &dyn DiskFile) -> io::Result<RwLockReadGuard<'_, Vec<BlockSummary>>> {
-        let full_blocks = || file.len().map(|length| (length / BLOCK_SIZE as u64) as usize);
-        let summaries = no_wait::lock(self.summaries.try_read(), || self.summaries.read())?;
-        if summaries.len() == full_blocks()? {
-            return Ok(summaries);
-        }
-        drop(summaries);
-        let mut summaries = self.summaries.write();
-        summaries.truncate(full_blocks()?);
-        loop {
-            let previous = summaries.last().map(|block| block.last);
-            match BlockSummary::of(&self.read_block(file, summaries.len(), previous)?) {
-                Some(summary) => summaries.push(summary),
-                None => return Ok(RwLockWriteGuard::downgrade(summaries)),
-            }
-        }
-    }
-
-    /// Returns `None` if the file is inaccessible or impossible for a segment that ends at `end_offset`.
-    fn read_file(&self, end_offset: i64) -> io::Result<Option<Vec<AbortedTxn>>> {
-        if !self.is_present() {
-            return Ok(Some(Vec::new()));
-        }
-        let file = match self.handle.get() {
-            Err(error) if is_inaccessible(&error) => return Ok(None),
-            opened => opened?,
-        };
-        let mut bytes = vec![0u8; file.len()? as usize];
-        let read = file.read_at(&mut bytes, 0)?;
-        let entries: Option<Vec<_>> = bytes[..read]
-            .chunks_exact(ENTRY_SIZE)
-            .map(AbortedTxn::decode)
-            .collect();
-        Ok(entries.filter(|entries| are_possible(entries, self.base_offset..end_offset)))
-    }
-
-    /// True if the file holds only whole entries that are possible in a segment that ends at `end_offset`.
-    pub fn sanity_check(&self, end_offset: i64) -> io::Result<bool> {
-        if !self.is_present() {
-            return Ok(true);
-        }
-        Ok(
-            self.read_file(end_offset)?.is_some()
-                && self.handle.file_len()?.is_multiple_of(ENTRY_SIZE as u64),
-        )
     }
 
     /// Succeeds on a full disk too, because the marker is in the log already.
     pub fn append(&self, txn: &AbortedTxn) -> io::Result<()> {
-        self.pending.lock().push(*txn);
+        self.content.lock().pending.push(*txn);
         match self.write_pending() {
             Err(error) if is_no_space(&error) => Ok(()),
             result => result,
@@ -287,17 +299,22 @@ impl TransactionIndex {
 
     pub fn write_pending(&self) -> io::Result<()> {
         let _writing = self.writing.lock();
-        let pending = self.pending.lock().clone();
+        let pending = self.content.lock().pending.clone();
         for txn in pending {
             if !self.is_present() {
                 self.handle.create()?;
                 self.present.store(true, Ordering::Release);
             }
             // The entry overwrites what a failed write may have left.
-            let length = self.handle.file_len()?;
-            let end_of_whole_entries = length - length % ENTRY_SIZE as u64;
-            self.handle.write(&[&txn.encode()], end_of_whole_entries)?;
-            self.pending.lock().remove(0);
+            let (entry, position) = (txn.encode(), self.content.lock().written_bytes());
+            match self.handle.write(&[&entry], position) {
+                // The rebuild finds the marker in the log.
+                Err(error) if is_inaccessible(&error) => drop(self.report_damage()),
+                written => written?,
+            }
+            let mut content = self.content.lock();
+            content.pending.remove(0);
+            content.add_written(&entry);
         }
         Ok(())
     }
@@ -309,85 +326,92 @@ impl TransactionIndex {
         fetch_offset: i64,
         upper_bound: i64,
     ) -> io::Result<(Vec<AbortedTxn>, bool)> {
-        // The pending entries are copied before the file is read, so that none is missed on its way there.
-        let mut pending = self.pending.lock().clone();
         let mut search = OverlapSearch {
             offsets: fetch_offset..upper_bound,
             found: Vec::new(),
             is_complete: false,
         };
-        if self.is_present() {
-            let last_written = self.search_file(&mut search)?;
-            // A pending entry that was written meanwhile must not be collected twice.
-            pending.retain(|txn| last_written.is_none_or(|last| txn.last_offset > last.last_offset));
-        }
-        if !search.is_complete {
-            search.collect_from(&pending);
+        if !self.is_empty() {
+            self.search(&mut search)?;
         }
         Ok((search.found, search.is_complete))
     }
 
-    /// Feeds `search` with blocks until it is complete or the file ends. Returns the last entry that the walk
-    /// has reached.
-    fn search_file(&self, search: &mut OverlapSearch) -> io::Result<Option<AbortedTxn>> {
-        let file = match self.handle.get() {
-            Err(error) if is_inaccessible(&error) => return Err(self.report_damage()),
-            opened => opened?,
-        };
-        let summaries = self.update_summaries(&*file)?;
-        let first = summaries.partition_point(|block| block.last.last_offset < search.offsets.start);
-        let mut last = summaries[..first].last().map(|block| block.last);
-        for number in first.. {
-            let entries = match summaries.get(number) {
-                // All transactions of this block began after the range, so it need not be read. Its last
-                // entry still tells whether the search is complete. While one transaction stays open, many
-                // such blocks can follow.
-                Some(summary) if summary.first_offset_min >= search.offsets.end => vec![summary.last],
-                Some(summary) => {
-                    let entries = self.read_block(&*file, number, last)?;
-                    if BlockSummary::of(&entries) != Some(*summary) {
-                        return Err(self.report_damage());
-                    }
-                    entries
-                }
-                // This block was not full when the summaries were made.
-                None => self.read_block(&*file, number, last)?,
-            };
-            search.collect_from(&entries);
-            last = entries.last().copied().or(last);
-            let is_end_of_file = number >= summaries.len() && entries.len() < BLOCK_ENTRIES;
-            if search.is_complete || is_end_of_file {
-                break;
+    /// Feeds `search` with blocks until it is complete, and then with the pending entries.
+    fn search(&self, search: &mut OverlapSearch) -> io::Result<()> {
+        let _shrinking = no_wait::lock(self.shrinking.try_read(), || self.shrinking.read())?;
+        if self.was_found_damaged() {
+            return Err(self.report_damage());
+        }
+        // Appends go on meanwhile, but they change only the last block and the pending entries.
+        let content = self.content.lock();
+        let (count, last, pending) = (
+            content.blocks.len(),
+            content.blocks.last().copied(),
+            content.pending.clone(),
+        );
+        let first = content
+            .blocks
+            .partition_point(|block| block.last.last_offset < search.offsets.start);
+        drop(content);
+        for number in first..count {
+            let block = last.filter(|_| number + 1 == count);
+            let block = block.unwrap_or_else(|| self.content.lock().blocks[number]);
+            // If all transactions of a block began after the range, it need not be read. Its last entry still
+            // tells whether the search is complete. While one transaction stays open, many such blocks
+            // follow.
+            match block.first_offset_min >= search.offsets.end {
+                true => search.collect_from(&[block.last]),
+                false => search.collect_from(&decode_all(&self.read_block(number, &block)?)),
+            }
+            if search.is_complete {
+                return Ok(());
             }
         }
-        Ok(last)
+        search.collect_from(&pending);
+        Ok(())
     }
 
     /// Removes the transactions whose markers are at or above `offset`.
     pub fn truncate_to(&self, offset: i64) -> io::Result<()> {
-        let _writing = self.writing.lock();
-        let written = self.written()?;
-        self.pending.lock().retain(|txn| txn.last_offset < offset);
-        let kept = written.partition_point(|txn| txn.last_offset < offset);
-        if kept < written.len() {
-            let mut summaries = self.summaries.write();
-            summaries.truncate(kept / BLOCK_ENTRIES);
-            self.handle.get()?.set_len((kept * ENTRY_SIZE) as u64)?;
-        }
+        let _locks = (self.writing.lock(), self.shrinking.write());
+        let mut content = self.content.lock();
+        content.pending.retain(|txn| txn.last_offset < offset);
+        let number = content
+            .blocks
+            .partition_point(|block| block.last.last_offset < offset);
+        let Some(block) = content.blocks.get(number).copied() else {
+            return Ok(());
+        };
+        drop(content);
+        let bytes = self.read_block(number, &block)?;
+        let kept = decode_all(&bytes).partition_point(|txn| txn.last_offset < offset) * ENTRY_SIZE;
+        self.handle.get()?.set_len((number * BLOCK_SIZE + kept) as u64)?;
+        let mut content = self.content.lock();
+        content.blocks.truncate(number);
+        content.add_written(&bytes[..kept]);
         Ok(())
     }
 
     pub fn reset(&self) -> io::Result<()> {
-        let _writing = self.writing.lock();
-        let mut summaries = self.summaries.write();
-        summaries.clear();
-        self.pending.lock().clear();
-        self.was_found_damaged.store(false, Ordering::Release);
+        let _locks = (self.writing.lock(), self.shrinking.write());
+        self.set_written(&[]);
         if self.is_present() {
             self.handle.clear()
         } else {
             Ok(())
         }
+    }
+
+    /// Atomically and durably puts a new file with these entries in the place of the old one.
+    pub fn replace(&self, entries: &[AbortedTxn]) -> io::Result<()> {
+        let _locks = (self.writing.lock(), self.shrinking.write());
+        let bytes = Vec::from_iter(entries.iter().flat_map(AbortedTxn::encode));
+        self.handle.disk().write_atomically(&self.handle.path(), &bytes)?;
+        self.handle.close();
+        self.present.store(true, Ordering::Release);
+        self.set_written(&bytes);
+        Ok(())
     }
 
     /// Skips a damaged index. Its file may be gone, which must not fail a shutdown, and a start rebuilds it.

@@ -30,6 +30,11 @@ fn index_with(entries: &[(i64, i64, i64, i64)]) -> (SimDisk, TransactionIndex) {
     (disk, index)
 }
 
+fn loads(index: &TransactionIndex, end_offset: i64) -> bool {
+    index.load(end_offset).unwrap();
+    !index.was_found_damaged()
+}
+
 fn ids(found: &[AbortedTxn]) -> Vec<i64> {
     found.iter().map(|txn| txn.producer_id).collect()
 }
@@ -62,7 +67,7 @@ fn collect_aborted_txns_gives_those_that_touch_the_range_and_tells_when_it_is_co
 fn entry_of_an_apache_follower_that_looks_past_its_marker_is_valid_and_hides_nothing() {
     // The transaction at 26 was truncated, and another one then began at 18.
     let (_, index) = index_with(&[(1, 2, 15, 26), (2, 18, 20, 21)]);
-    assert!(index.sanity_check(21).unwrap());
+    assert!(loads(&index, 21));
     assert_eq!(ids(&index.collect_aborted_txns(0, 20).unwrap().0), [1, 2]);
 }
 
@@ -71,18 +76,15 @@ fn truncate_to_removes_markers_at_and_after() {
     let (_, index) = index_with(&[(0, 0, 10, 2), (1, 5, 15, 16), (2, 18, 35, 25)]);
     index.truncate_to(15).unwrap();
     assert_eq!(ids(&index.all().unwrap()), [0]);
-    assert!(index.sanity_check(i64::MAX).unwrap());
+    assert!(loads(&index, i64::MAX));
 }
 
 #[test]
 fn entries_that_cannot_be_are_told_from_those_that_can() {
     let right = [(0, 0, 10, 2), (1, 2, 15, 13), (2, 13, 35, 25)];
     let (_, index) = index_with(&right);
-    assert!(index.sanity_check(36).unwrap());
-    assert!(
-        !index.sanity_check(35).unwrap(),
-        "the marker is in the next segment"
-    );
+    assert!(loads(&index, 36));
+    assert!(!loads(&index, 35), "the marker is in the next segment");
     let wrong = [
         (-1, 2, 15, 13),
         (1, -2, 15, 13),
@@ -95,14 +97,14 @@ fn entries_that_cannot_be_are_told_from_those_that_can() {
     ];
     for middle in wrong {
         let (_, index) = index_with(&[right[0], middle, right[2]]);
-        assert!(!index.sanity_check(36).unwrap(), "{middle:?}");
+        assert!(!loads(&index, 36), "{middle:?}");
         let error = index.collect_aborted_txns(0, 100).unwrap_err();
         assert_eq!(error.kind(), std::io::ErrorKind::InvalidData, "{middle:?}");
     }
     let (disk, index) = index_with(&right);
     let path = Path::new("/d/00000000000000000000.txnindex");
     disk.flip_bit(path, 8 * 35).unwrap();
-    assert!(!index.sanity_check(36).unwrap(), "another version");
+    assert!(!loads(&index, 36), "another version");
     assert!(index.all().is_err());
 }
 
@@ -172,15 +174,16 @@ fn summaries_follow_appends_and_truncations() {
 }
 
 #[test]
-fn damage_is_found_anywhere_by_the_first_read_and_later_in_the_blocks_that_are_needed() {
+fn damage_is_found_anywhere_by_a_check_and_by_a_read_in_the_blocks_that_it_needs() {
     let path = Path::new("/d/00000000000000000000.txnindex");
-    for is_read_before in [false, true] {
-        let (disk, index) = long_index(1_000, false);
-        if is_read_before {
-            index.collect_aborted_txns(0, 1).unwrap();
-        }
-        disk.flip_bit(path, 8 * 500 * ENTRY_SIZE as u64).unwrap();
-        assert_eq!(index.collect_aborted_txns(0, 1).is_ok(), is_read_before);
-        assert!(index.collect_aborted_txns(1_001, 1_003).is_err() && index.was_found_damaged());
+    for byte in 0..ENTRY_SIZE as u64 {
+        let [read, checked] = [(); 2].map(|()| {
+            let (disk, index) = long_index(300, false);
+            disk.flip_bit(path, 8 * (200 * ENTRY_SIZE as u64 + byte)).unwrap();
+            index
+        });
+        assert!(read.collect_aborted_txns(0, 1).is_ok());
+        assert!(read.collect_aborted_txns(401, 403).is_err() && read.was_found_damaged());
+        assert!(!checked.check().unwrap());
     }
 }

@@ -233,6 +233,10 @@ impl UnifiedLog {
     /// whole segment as damaged. An I/O error takes the log directory offline only if no damaged range of the
     /// segment explains it.
     pub(crate) fn read_error(&self, segment: &LogSegment, error: ScanError) -> LogError {
+        if matches!(&error, ScanError::Io(error) if error.kind() == io::ErrorKind::InvalidData) {
+            // A transaction index, of this segment or a later one, needs a rebuild.
+            self.log_dir().deferred.maintain_soon(&self.weak);
+        }
         let Range { start, end } = match error {
             ScanError::Damaged(range) => range.offsets,
             ScanError::Io(error) if is_inaccessible(&error) => {

@@ -103,7 +103,7 @@ impl UnifiedLog {
         }
         self.recovery_point
             .store(self.log_end_offset(), Ordering::Release);
-        Ok(())
+        self.write_inventory(writer)
     }
 
     /// Refuses further changes, because the log is about to be deleted or replaced. Reads go on.

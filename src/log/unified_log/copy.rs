@@ -95,7 +95,7 @@ impl UnifiedLog {
             .map_or(offset, |batch| batch.header.base_offset.min(offset));
         let (all_epochs, own_epochs) = self.epochs_for_copy(start..end, offset)?;
         // The background thread rebuilds broken indexes. Until then there is no copy.
-        if segment.has_unusable_indexes() || !segment.txn_index.sanity_check(end).map_err(failed)? {
+        if segment.has_unusable_indexes() || !segment.txn_index.check().map_err(failed)? {
             segment.mark_indexes_unusable();
             self.log_dir().deferred.maintain_soon(&self.weak);
             return Ok(None);

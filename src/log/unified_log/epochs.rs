@@ -79,6 +79,10 @@ impl UnifiedLog {
         // A new epoch at the log end can wait for the next flush. Any other change is written at once.
         let follows = last.is_none_or(|last| last.epoch < epoch && last.start_offset <= start_offset);
         if !follows || start_offset < self.log_end_offset() {
+            let changes_epochs = self.epochs.read().clone().assign(epoch, start_offset);
+            if changes_epochs {
+                self.discard_inventory()?;
+            }
             return self.change_epochs(writer, |epochs| epochs.assign(epoch, start_offset));
         }
         let has_changed = self.epochs.write().assign(epoch, start_offset);

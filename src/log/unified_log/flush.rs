@@ -99,7 +99,13 @@ impl UnifiedLog {
             offset = offset.min(was_active.base_offset());
         }
         if is_complete && self.truncations() == truncations {
-            self.recovery_point.fetch_max(offset, Ordering::AcqRel);
+            let newly_flushed = self.recovery_point.fetch_max(offset, Ordering::AcqRel)..offset;
+            let epochs = self.epochs.read();
+            let last_flushed = epochs.entries().iter().rfind(|entry| entry.start_offset < offset);
+            if last_flushed.is_some_and(|entry| newly_flushed.contains(&entry.start_offset)) {
+                // A start no longer takes this epoch from its batches.
+                self.update_inventory_soon();
+            }
         }
         self.last_flush_ms
             .store(self.files.monotonic_ms(), Ordering::Release);

@@ -35,14 +35,16 @@
 //! | 5 `writer` | every change of offsets, segments, producers or epochs | one change at a time |
 //! | 6 `marking` | a roll and its preparation, cleaner's swap | the gap mark stays as it was read |
 //!
-//! The log directory's checkpoint locks come after these. `epochs` and the `Published` values are locked only
-//! for a moment, never during I/O. Reads therefore wait for truncations only, and may see a log that is one
-//! append old. No lock is held while a batch is inflated, and `reading` and `writer` are never held for the
-//! files of more than `SEGMENTS_A_STEP` segments, except when a truncation renames them for deletion.
+//! `inventory` and the log directory's checkpoint locks come after these. `epochs` and the `Published` values
+//! are locked only for a moment, never during I/O. Reads therefore wait for truncations only, and may see a
+//! log that is one append old. No lock is held while a batch is inflated, and `reading` and `writer` are
+//! never held for the files of more than `SEGMENTS_A_STEP` segments, except when a truncation renames them
+//! for deletion.
 //! A leader's `writer` lock is free during the syncs of flushes and of prepared rolls (`preparation`).
 //!
 //! The log knows only whether it follows, not whom. It never waits for replicas, and knows no error codes.
 
+mod aborted;
 pub(super) mod append;
 mod checking;
 mod close;
@@ -51,6 +53,7 @@ mod duplicates;
 pub(super) mod epochs;
 mod flush;
 mod gaps;
+mod inventory;
 pub(super) mod marked;
 pub(super) mod preparation;
 mod published;
@@ -81,7 +84,7 @@ use self::epochs::EpochFile;
 use self::published::Published;
 use self::settings::PartitionSettings;
 use self::tier_state::TierState;
-use super::checkpoint::{PARTITION_METADATA, format_partition_metadata};
+use super::checkpoint::{PARTITION_METADATA, TEXT_BEFORE_TOPIC_ID, format_partition_metadata};
 use super::dirs::LogDir;
 use super::dirs::partition_files::PartitionFiles;
 use super::error::unless_disk_full;
@@ -148,6 +151,8 @@ pub struct UnifiedLog {
     future_timestamp: Cause,
     /// When retention has last met an expired segment from the early 1970s, or 0 if it never has.
     misdated_ms: AtomicI64,
+    /// The checksum of the inventory's text, while the folder has one. It is held while that file changes.
+    inventory: Mutex<Option<u32>>,
     // The six locks of the table above.
     flushing: Mutex<()>,
     removal: Mutex<()>,
@@ -165,6 +170,8 @@ pub(crate) struct RecoveredLog {
     pub files: PartitionFiles,
     pub config: LogConfig,
     pub topic_id: Option<Uuid>,
+    /// The checksum of the inventory's text.
+    pub inventory: Option<u32>,
     pub segments: Segments,
     pub epochs: LeaderEpochCache,
     pub epoch_file: EpochFile,
@@ -202,6 +209,7 @@ impl UnifiedLog {
             is_follower: AtomicBool::new(false),
             future_timestamp: Cause::new(),
             misdated_ms: AtomicI64::new(0),
+            inventory: Mutex::new(loaded.inventory),
             flushing: Mutex::new(()),
             removal: Mutex::new(()),
             preparing: Mutex::new(()),
@@ -261,7 +269,7 @@ impl UnifiedLog {
 
     /// Tells whether a log that has lost its topic id may belong to `topic_id`. Two sources can speak against
     /// that: the directory's list of topic ids, and what a crash left of `partition.metadata`. A source that
-    /// is missing does not, but one that cannot be read does.
+    /// is missing or holds foreign bytes does not, but one that cannot be opened does.
     pub fn could_have_topic_id(&self, topic_id: Uuid) -> bool {
         let listed = self.log_dir().noted_topic_id(&self.topic_partition.topic);
         let remains = self.log_dir().read_text(&self.files.path(PARTITION_METADATA));
@@ -273,7 +281,8 @@ impl UnifiedLog {
         }
         // A power loss can cut the file short or end it with zeros, so a beginning of the right text counts.
         let remains = remains.unwrap_or_default();
-        format_partition_metadata(topic_id).starts_with(remains.trim_end_matches('\0'))
+        !remains.starts_with(TEXT_BEFORE_TOPIC_ID)
+            || format_partition_metadata(topic_id).starts_with(remains.trim_end_matches('\0'))
     }
 
     pub(super) fn files(&self) -> &PartitionFiles {

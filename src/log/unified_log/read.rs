@@ -216,6 +216,9 @@ impl UnifiedLog {
         segments: &[Arc<LogSegment>],
         info: &FetchDataInfo,
     ) -> Result<Vec<AbortedTransaction>, ScanError> {
+        if segments.iter().all(|segment| segment.txn_index.is_empty()) {
+            return Ok(Vec::new());
+        }
         let start = info.fetch_offset_metadata;
         let end_position = start.relative_position_in_segment as u64 + info.size_in_bytes() as u64;
         // The index gives an offset above all that was read. Without one, the segment's end serves.

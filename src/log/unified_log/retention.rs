@@ -109,7 +109,8 @@ impl UnifiedLog {
     pub(super) fn note_log_start(&self, offset: i64) -> Result<(), LogError> {
         // The metadata log finds its start by its snapshots.
         if offset > 0 && &*self.topic_partition.topic != CLUSTER_METADATA_TOPIC {
-            unless_disk_full(self.files.write_start_note(offset))?;
+            unless_disk_full(self.files.write_start_note(&self.topic_partition, offset))?;
+            self.update_inventory_soon();
         }
         Ok(())
     }
@@ -175,6 +176,7 @@ impl UnifiedLog {
             if expired.is_empty() {
                 return Ok(deleted);
             }
+            self.discard_inventory()?;
             for segment in &expired {
                 self.delete_segment(segment)?;
                 self.delete_snapshot(segment.base_offset())?;

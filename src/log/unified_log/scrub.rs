@@ -39,6 +39,7 @@ impl UnifiedLog {
 
     /// Checks one segment. Returns false if `pace`, the throttle, has told the scrub to stop.
     pub(crate) fn scrub(&self, segment: &LogSegment, pace: Pace<'_>, stats: &mut ScrubStats) -> bool {
+        self.check_transaction_index(segment);
         let (truncations, extent) = {
             let _reading = self.reading.read();
             (self.truncations(), self.extent_of(segment))

@@ -187,8 +187,9 @@ impl UnifiedLog {
         if doomed.len() <= SEGMENTS_A_STEP || offset < 0 {
             return Ok(());
         }
-        // `begin_truncation` repeats these two steps. They are needed here too, because the renames already
+        // `begin_truncation` repeats these steps. They are needed here too, because the renames already
         // take the segments from the log on disk.
+        self.discard_inventory()?;
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.lower_cleaner_checkpoint(writer, offset)?;
         let rename = || -> Result<(), LogError> {
@@ -240,6 +241,7 @@ impl UnifiedLog {
         offset: i64,
         log_start_offset: i64,
     ) -> Result<(), LogError> {
+        self.discard_inventory()?;
         if log_start_offset < self.log_start_offset() {
             self.files.remove_start_note()?;
         }

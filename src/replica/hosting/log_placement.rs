@@ -157,6 +157,13 @@ impl ReplicaManager {
         let (assigned, directories) = (image.clone(), self.directories.clone());
         self.log_manager()
             .set_assigned(move |log| directories.is_assigned(&assigned, log));
+        let is_alone = |registration: &PartitionRegistration| *registration.replicas == [self.config.node_id];
+        let alone = image
+            .topics
+            .partitions()
+            .filter(|(_, _, registration)| is_alone(registration));
+        let names = alone.map(|(topic, index, _)| TopicPartition::new(topic.name.clone(), index));
+        self.log_manager().set_only_copies(names.collect());
         let config_of = |topic: &str| (self.topic_log_config)(&image.configs.topic_overrides(topic));
         // Most starts find no log that is not assigned, and need not read the metadata log again.
         let removed = LazyLock::new(|| self.removals(image));
