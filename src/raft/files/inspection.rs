@@ -183,9 +183,14 @@ impl<'a> Inspection<'a> {
         let state = QuorumStateFile::new(Arc::clone(self.disk), &self.dir).read();
         let current_epoch = state.ok().flatten().map_or(i32::MAX, |state| state.epoch);
         let can_fetch = self.can_fetch();
+        // Without its latest snapshot, the node goes back to batches that the epoch file has dropped.
+        let needs_forgotten_epochs = can_fetch && self.epochs_start() > self.snapshot_end();
         let is_wrong = |run: &&EpochRun| {
             let mut entries = self.epoch_file.iter().flatten();
             let entry = entries.rfind(|entry| entry.start_offset <= run.start.offset);
+            if entry.is_none() && needs_forgotten_epochs {
+                return true;
+            }
             match entry.filter(|entry| entry.start_offset == run.start.offset || !run.has_leader_change) {
                 Some(entry) if entry.epoch == run.epoch => false,
                 Some(_) if can_fetch => true,
@@ -196,7 +201,7 @@ impl<'a> Inspection<'a> {
             self.scan.end_before(run.start);
             let (offset, epoch) = (run.start.offset, run.epoch);
             self.scan.flaw = Some(format!(
-                "other files contradict the epoch {epoch} at offset {offset}"
+                "other files do not confirm the epoch {epoch} at offset {offset}"
             ));
         }
         Ok(())
@@ -236,15 +241,20 @@ impl<'a> Inspection<'a> {
         }
     }
 
-    /// Retention may have moved the log's start to a snapshot inside the first segment. The epoch file then
-    /// begins there, and no longer vouches for the batches before.
-    fn start_by_retention(&self) -> i64 {
+    fn epochs_start(&self) -> i64 {
         let first = self.epoch_file.iter().flatten().next();
-        let starts = self.snapshot_ids.iter().map(|id| id.offset);
-        let mut starts = starts.filter(|start| *start <= self.snapshot_end());
-        starts
-            .find(|start| first.is_some_and(|entry| entry.start_offset == *start))
-            .unwrap_or(0)
+        first.map_or(0, |entry| entry.start_offset)
+    }
+
+    /// Retention may have moved the log's start to a snapshot inside the first segment. The epoch file then
+    /// begins there or at an earlier start, and no longer vouches for the batches before.
+    fn start_by_retention(&self) -> i64 {
+        if self.epochs_start() <= self.log_start() {
+            return 0;
+        }
+        let mut starts = self.snapshot_ids.iter().map(|id| id.offset);
+        let start = starts.find(|start| (self.epochs_start()..=self.snapshot_end()).contains(start));
+        start.unwrap_or(0)
     }
 
     fn repair(&self) -> Result<(), RaftError> {
