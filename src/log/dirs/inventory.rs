@@ -16,6 +16,7 @@ use super::partition_files::{CLEANED_SUFFIX, FileKind, PartitionFiles, file_name
 use crate::checkpoint::{add_checksum, strip_checksum};
 use crate::leader_epoch_cache::EpochEntry;
 use crate::{LogError, TopicPartition};
+use kavka_io::disk::OpenMode;
 
 /// The offset and the kind in the file's name, `09223372036854775807.txnindex.cleaned`. It is no index.
 pub(crate) const INVENTORY: (i64, FileKind) = (i64::MAX, FileKind::TransactionIndex);
@@ -109,10 +110,15 @@ impl PartitionFiles {
         Ok(inventory)
     }
 
-    /// `text` is what [`Inventory::format`] has returned.
+    /// `text` is what [`Inventory::format`] has returned. The file is overwritten in place, because ext4
+    /// writes out a file that a rename puts over another, which would slow a shutdown with many logs.
     pub fn write_inventory(&self, partition: &TopicPartition, text: &str) -> Result<(), LogError> {
-        let text = add_checksum(partition, text);
-        self.replace(&self.path(&inventory_name()), text.as_bytes())
+        let (path, text) = (self.path(&inventory_name()), add_checksum(partition, text));
+        let written = self.disk().open(&path, OpenMode::Create).and_then(|file| {
+            file.write_all_at(text.as_bytes(), 0)?;
+            file.set_len(text.len() as u64)
+        });
+        written.map_err(|error| self.log_dir.write_failed(&path, "writing", error))
     }
 
     /// The removal is durable when this returns.

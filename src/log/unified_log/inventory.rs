@@ -44,7 +44,7 @@ impl UnifiedLog {
         self.write_inventory(self.lock_open()?)
     }
 
-    /// The caller holds `removal`. Appends go on during the write. A full disk only leaves the old inventory.
+    /// The caller holds `removal`. Appends go on during the write. A full disk is no error.
     pub(super) fn write_inventory(&self, writer: MutexGuard<'_, WriterState>) -> Result<(), LogError> {
         if !self.needs_inventory() {
             return Ok(());
