@@ -56,6 +56,10 @@ pub struct NodeReport {
     /// From the active controller: the versions and the protected topics of the other voters that are no
     /// brokers.
     pub standbys: Vec<NodeReport>,
+    /// True if the broker gets no metadata, but has learned from other brokers where its clients must go.
+    pub knows_newer_leaders: bool,
+    /// The directory of the metadata log, if its reserve is used up too, so that the node stores no metadata.
+    pub full_metadata_dir: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -134,7 +134,7 @@ typed_fields! {
     kavka_log_min_free_bytes: i64,
     kavka_log_scrub_interval_ms: i64,
     kavka_log_scrub_io_max_bytes_per_second: Option<i64>,
-    kavka_metadata_log_reserve_bytes: i64,
+    kavka_metadata_log_reserve_bytes: Option<i64>,
     kavka_metrics_listener: Option<String>,
     kavka_quota_expiration_ms: i64,
     kavka_unserved_features_allowed: bool,

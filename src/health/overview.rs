@@ -518,6 +518,21 @@ impl Overview {
         of_brokers.chain(&self.controller_report)
     }
 
+    /// The nodes that store no metadata for lack of room, each with the directory of its metadata log.
+    pub(crate) fn full_metadata_dirs(&self) -> BTreeMap<i32, &str> {
+        self.reports()
+            .filter_map(|report| Some((report.node_id, report.full_metadata_dir.as_deref()?)))
+            .collect()
+    }
+
+    /// True if the broker is fenced and runs, but gets no metadata and has not heard so from another broker.
+    pub(crate) fn is_unaware_of_fencing(&self, id: i32) -> bool {
+        let fenced = self.brokers.get(&id).filter(|it| it.state == BrokerState::Fenced);
+        fenced.and_then(|it| it.report.as_ref()).is_some_and(|report| {
+            !report.knows_newer_leaders && (reports_no_quorum(report) || report.full_metadata_dir.is_some())
+        })
+    }
+
     /// Each node that has answered, with its report unless it is Apache Kafka.
     pub(crate) fn answering_nodes(&self) -> BTreeMap<i32, Option<&NodeReport>> {
         let mut nodes = BTreeMap::new();

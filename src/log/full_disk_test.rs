@@ -208,17 +208,33 @@ fn floor_of_free_bytes_refuses_appends_below_it() {
 
 #[test]
 fn what_a_start_gave_up_for_the_metadata_log_is_not_taken_by_appends() {
-    let node = new_node();
-    node.append(&batch(1, 60, NOW), 0).unwrap();
-    node.disk.crash_process();
-    node.disk.set_capacity(Some(node.disk.used() + 300_000));
-    let node = open(&node.disk, &node.clock).unwrap();
-    node.manager
-        .set_reserve(Reserve::new(node.disk.clone(), Path::new("/d"), 200_000));
+    let (disk, clock) = (Arc::new(SimDisk::new()), TestClock::at(NOW));
+    let start = || {
+        let settings = LogManagerConfig {
+            reserve_bytes: Some(200_000),
+            ..LogManagerConfig::new(vec![PathBuf::from("/d")])
+        };
+        let manager = LogManager::open(settings, disk.clone(), clock.clone()).unwrap();
+        manager.load_logs(&|_| config(), &|_| false).unwrap();
+        Node {
+            disk: disk.clone(),
+            clock: clock.clone(),
+            log: manager.get_or_create(&tp(), None, config()).unwrap(),
+            manager,
+        }
+    };
+    disk.set_capacity(Some(1_000_000));
+    let first = start();
+    first.manager.check_room();
+    first.append(&batch(1, 60, NOW), 0).unwrap();
+    disk.crash_process();
+    disk.set_capacity(Some(disk.used()));
+    let node = start();
     let error = node.append(&batch(1, 60, NOW), 0).unwrap_err();
     assert!(error.is_no_space(), "{error}");
     node.check();
-    node.disk.set_capacity(Some(node.disk.used() + 1_000_000));
+    disk.set_capacity(Some(disk.used() + 1_000_000));
+    node.manager.check_room();
     node.append(&batch(1, 60, NOW), 0).unwrap();
 }
 

@@ -52,7 +52,7 @@ pub use cleaner::LogCleanerConfig;
 #[doc(hidden)]
 pub use copied_batches::CopiedBatches;
 pub use dirs::folder::{Folder, FolderKind};
-pub use dirs::reserve::Reserve;
+pub use dirs::reserve::ReserveUse;
 pub use error::LogError;
 pub use kavka_concepts::TopicPartition;
 pub use kavka_config::LogConfig;

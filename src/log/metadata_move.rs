@@ -138,7 +138,7 @@ impl<'a> MetadataMove<'a> {
             return Err(error);
         }
         if dir != self.target {
-            // This file holds disk space for the metadata log, which the old directory no longer needs.
+            // The old directory may be out of use from now on. If it is not, it gets its reserve again.
             let reserve = dir.join(reserve::FILE_NAME);
             remove_if_exists(self.disk, &reserve).map_err(at(&reserve))?;
         }

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use arc_swap::{ArcSwap, Guard};
+use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 
 use super::image::MetadataImage;
 
@@ -12,12 +12,15 @@ use super::image::MetadataImage;
 #[derive(Debug, Clone)]
 pub struct MetadataCache {
     current: Arc<ArcSwap<MetadataImage>>,
+    /// A copy of an image with the leaders that other brokers have named since. See `hearsay`.
+    hearsay: Arc<ArcSwapOption<MetadataImage>>,
 }
 
 impl MetadataCache {
     pub fn new(image: MetadataImage) -> Self {
         Self {
             current: Arc::new(ArcSwap::from_pointee(image)),
+            hearsay: Arc::default(),
         }
     }
 
@@ -33,6 +36,26 @@ impl MetadataCache {
 
     pub fn store(&self, image: Arc<MetadataImage>) {
         self.current.store(image);
+    }
+
+    /// The image by which clients are told of brokers and leaders. Nothing else may be decided by it.
+    #[doc(hidden)]
+    pub fn for_clients(&self) -> Arc<MetadataImage> {
+        self.current_hearsay().unwrap_or_else(|| self.image())
+    }
+
+    #[doc(hidden)]
+    pub fn has_hearsay(&self) -> bool {
+        self.current_hearsay().is_some()
+    }
+
+    fn current_hearsay(&self) -> Option<Arc<MetadataImage>> {
+        let hearsay = self.hearsay.load_full();
+        hearsay.filter(|hearsay| hearsay.offset() == self.load().offset())
+    }
+
+    pub(crate) fn store_hearsay(&self, image: Option<Arc<MetadataImage>>) {
+        self.hearsay.store(image);
     }
 }
 

@@ -10,6 +10,7 @@
 //! | its parts | `cluster`, `topics`, `partition`, `configs`, `features`, `acls` and the like |
 //! | from raft to the node | `loader`, `batch_loader`, `cache`, `publisher` |
 //! | a broker's registration and heartbeats | `lifecycle/` |
+//! | what a broker without new metadata learns from other brokers | `hearsay/` |
 //!
 //! Images share their unchanged parts, so the cost of a new image depends on the size of the change.
 
@@ -27,6 +28,8 @@ pub mod feature_table {
     pub use kavka_concepts::feature_table::*;
 }
 pub mod features;
+#[doc(hidden)]
+pub mod hearsay;
 pub mod image;
 pub mod image_records;
 pub mod lifecycle;

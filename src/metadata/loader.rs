@@ -31,12 +31,18 @@ use kavka_telemetry::{debug, error, info};
 const QUEUE_LENGTH: usize = 1024;
 /// The high watermark can become known without a commit, so it is polled until the loader has caught up.
 const CATCH_UP_POLL_MS: i64 = 10;
+/// A log that has run out of room commits nothing more, and only a snapshot lets it go on.
+const SNAPSHOT_POLL: Duration = Duration::from_secs(1);
 /// The published offset before the first publication.
 const NOTHING_PUBLISHED: i64 = -1;
 
 /// The part of raft that the loader uses.
 pub trait LoaderLog: Send + Sync + 'static {
     fn high_watermark(&self) -> Option<i64>;
+    /// On a full disk, snapshots must come after this many bytes, because they let the log be shortened.
+    fn bytes_between_snapshots_max(&self) -> Option<usize> {
+        None
+    }
     /// Returns false, and writes nothing, if this snapshot exists already or is too old.
     fn create_snapshot(
         &self,
@@ -49,6 +55,10 @@ pub trait LoaderLog: Send + Sync + 'static {
 impl LoaderLog for RaftClient {
     fn high_watermark(&self) -> Option<i64> {
         RaftClient::high_watermark(self)
+    }
+
+    fn bytes_between_snapshots_max(&self) -> Option<usize> {
+        RaftClient::bytes_between_snapshots_max(self)
     }
 
     fn create_snapshot(
@@ -79,7 +89,7 @@ pub enum LoaderEvent {
     LeaderChange(LeaderAndEpoch),
     Install(Vec<Arc<dyn MetadataPublisher>>),
     Fatal(String),
-    /// No other event has come in time. The loader only checks whether it has caught up.
+    /// No other event has come in time. The loader only checks whether it has caught up or a snapshot is due.
     Tick,
     Shutdown,
 }
@@ -212,8 +222,7 @@ impl LoaderThread {
         let deadline_ms = self.worker.turn(event);
         self.start_snapshot_if_due();
         let Some(deadline_ms) = deadline_ms else {
-            // No tick is needed, so the wait has no limit.
-            return Duration::MAX;
+            return SNAPSHOT_POLL;
         };
         let left_ms = deadline_ms - self.worker.clock.monotonic_ms();
         Duration::from_millis(left_ms.max(0).unsigned_abs())
@@ -497,7 +506,9 @@ impl LoaderWorker {
     fn is_snapshot_due(&self, now_ms: MonotonicMs) -> bool {
         let interval_ms = self.config.max_snapshot_interval_ms;
         let is_interval_over = interval_ms > 0 && now_ms - self.last_snapshot_ms >= interval_ms;
-        let has_enough_bytes = self.bytes_since_snapshot >= self.config.max_bytes_between_snapshots;
+        let bytes_max = self.raft.bytes_between_snapshots_max().unwrap_or(usize::MAX);
+        let has_enough_bytes =
+            self.bytes_since_snapshot >= bytes_max.min(self.config.max_bytes_between_snapshots);
         has_enough_bytes || (is_interval_over && self.bytes_since_snapshot > 0)
     }
 }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::delta::MetadataDelta;
+use super::delta::{LocalReplicaChanges, MetadataDelta};
 use super::image::MetadataImage;
 
 pub trait MetadataPublisher: Send + Sync + 'static {
@@ -17,4 +17,9 @@ pub trait MetadataPublisher: Send + Sync + 'static {
 
     /// The leader of the metadata quorum or its epoch has changed. The id is -1 if no leader is known.
     fn on_controller_change(&self, _leader_id: i32, _leader_epoch: i32) {}
+
+    /// Other brokers say that the `followers` of `outdated` are in a later leader epoch than the image has.
+    /// This is called on the `control` runtime, and must not block.
+    #[doc(hidden)]
+    fn on_hearsay(&self, _outdated: &LocalReplicaChanges) {}
 }

@@ -11,6 +11,8 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tokio::task::JoinSet;
+
 use super::broker_listeners::BrokerListeners;
 use super::control_plane::{ControlPlane, first_image};
 use super::cordons::CordonPublisher;
@@ -29,6 +31,7 @@ use super::{
 use kavka_api::{Broker, InProcessController, Router};
 use kavka_client::LocalController;
 use kavka_config::authorizer_config;
+use kavka_metadata::hearsay::HearsayInquiry;
 use kavka_metadata::lifecycle::heartbeat_channel::HeartbeatChannel;
 use kavka_metadata::lifecycle::incarnation;
 use kavka_metadata::{BrokerLifecycleManager, MetadataCache, MetadataPublisher};
@@ -55,6 +58,8 @@ pub(super) struct Node {
     /// because it holds the services that hold those channels.
     _local_controller: Option<Arc<dyn LocalController>>,
     lifecycle: Option<BrokerLifecycleManager>,
+    /// Dropping it ends the task.
+    hearsay: JoinSet<()>,
     log_tasks: Option<LogTasks>,
     metrics: Option<Monitoring>,
     began: Instant,
@@ -104,6 +109,7 @@ impl Node {
             broker,
             _local_controller: local_controller,
             lifecycle: None,
+            hearsay: JoinSet::new(),
             log_tasks: None,
             metrics: None,
             began,
@@ -245,7 +251,29 @@ impl Node {
         ));
         self.prepare_broker_listeners()?;
         self.start_replication(lifecycle.clone());
-        self.unfence_and_serve(&lifecycle).await
+        self.unfence_and_serve(&lifecycle).await?;
+        self.start_hearsay();
+        Ok(())
+    }
+
+    /// From now on, the broker finds out by itself if it is replaced while its metadata stands still.
+    fn start_hearsay(&mut self) {
+        let (broker, node) = (&self.broker, &self.environment);
+        let inquiry = HearsayInquiry {
+            node_id: broker.node_id,
+            cluster_id: broker.cluster_id.clone(),
+            listener_name: node.config.inter_broker_listener_name.clone(),
+            connector: node.security.to_brokers.in_cluster(&broker.cluster_id),
+            raft: broker.raft.clone(),
+            cache: broker.metadata.clone(),
+            publishers: vec![
+                broker.share_coordinator.clone(),
+                broker.group_coordinator.clone(),
+                broker.transaction_coordinator.clone(),
+                broker.replica_manager.clone(),
+            ],
+        };
+        self.hearsay.spawn_on(inquiry.run(), &node.control);
     }
 
     fn refused(&self, what: &str) -> ServerError {
@@ -437,7 +465,7 @@ impl Node {
             // Otherwise the connections that close below would look like the deaths of brokers.
             controller.stop_watching_brokers();
         }
-        drop((self.metrics, self.log_tasks, self.listeners));
+        drop((self.metrics, self.hearsay, self.log_tasks, self.listeners));
         self.broker.share_partitions.close_all();
         self.sockets.shutdown(CONNECTIONS_GRACE).await;
         self.broker.audit.finish().await;

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use super::{NodeEnvironment, ServerError, millis};
 use kavka_config::KafkaConfig;
 use kavka_log::meta_properties::{self, LogDirIdentities};
-use kavka_log::{LogDirFailureListener, LogManager, LogManagerConfig, Reserve};
+use kavka_log::{LogDirFailureListener, LogManager, LogManagerConfig};
 use kavka_metadata::BrokerLifecycleManager;
 use kavka_replica::ReplicaManager;
 use kavka_telemetry::error;
@@ -26,11 +26,6 @@ impl Storage {
     /// Checks and locks the directories. The logs are loaded later, when the broker has the metadata.
     pub(super) fn open(node: &NodeEnvironment) -> Result<Self, ServerError> {
         let NodeEnvironment { config, disk, .. } = node;
-        let reserve_bytes = config.kavka_metadata_log_reserve_bytes.unsigned_abs();
-        let reserve = Reserve::new(disk.clone(), &config.metadata_log_dir, reserve_bytes);
-        // The reserve is a file that holds space for the metadata log. On a nearly full disk, the file is
-        // deleted now, because the start needs that space for its own writes.
-        reserve.give_up_if_needed();
         let identities = meta_properties::open(
             &**disk,
             &config.log_dirs,
@@ -49,6 +44,7 @@ impl Storage {
         let listener = on_failure.clone();
         let settings = LogManagerConfig {
             offline_dirs: identities.failed.iter().map(|(dir, _)| dir.clone()).collect(),
+            reserve_bytes: config.kavka_metadata_log_reserve_bytes.map(i64::unsigned_abs),
             max_open_files: node.descriptors.log_files,
             recovery_threads_per_data_dir: usize::try_from(config.num_recovery_threads_per_data_dir)
                 .unwrap_or(1),
@@ -63,7 +59,6 @@ impl Storage {
             ..LogManagerConfig::new(config.log_dirs.clone())
         };
         let logs = Arc::new(LogManager::open(settings, disk.clone(), node.clock.clone())?);
-        logs.set_reserve(reserve);
         logs.set_cordoned_log_dirs(config.cordoned_log_dirs());
         logs.set_min_free_bytes(config.kavka_log_min_free_bytes.unsigned_abs());
         Ok(Self {

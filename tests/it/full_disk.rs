@@ -248,3 +248,44 @@ fn node_starts_on_a_full_disk_and_serves_reads_and_deletes() {
     );
     assert_eq!(answer.high_watermark, count as i64 + 1);
 }
+
+#[test]
+fn small_disk_stays_manageable_when_the_metadata_log_outgrows_the_reserve() {
+    let Some(disk) = SmallDisk::of_mebibytes(2) else {
+        return;
+    };
+    // The reserve has its default size, which is 128 KiB here. The idle records of days come in seconds.
+    let mut node = Node::new(disk.launcher(), &SETTINGS[1..4]);
+    let data = disk.inner_path("data");
+    node.configure(&[("log.dirs", &data), ("metadata.max.idle.interval.ms", "1")]);
+    node.start_again();
+    let mut client = Client::connect(node.address());
+    topic::create(&mut client, "t", 1, &[]);
+    wait_until("the reserve is made", || {
+        std::fs::metadata(disk.path("data/.kavka_reserve")).is_ok_and(|file| file.len() == 128 << 10)
+    });
+    let count = produce_until_full(&mut client, "t", 0);
+    assert!(count > 10, "{count}");
+    let newest_snapshot = || {
+        let files = std::fs::read_dir(disk.path("data/__cluster_metadata-0")).unwrap();
+        let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+        let snapshots = names.filter(|name| name.ends_with(".checkpoint"));
+        snapshots.map(|name| name[..20].parse::<u64>().unwrap()).max()
+    };
+    // An idle record takes 72 bytes.
+    wait_until("the idle records are twice the reserve", || {
+        newest_snapshot() > Some(3700)
+    });
+    node.kill();
+    node.start_again();
+    check_all_there(&node, "t", count);
+    let mut client = Client::connect(node.address());
+    let deletion = DeleteTopicsRequest::default()
+        .with_topic_names(vec![topic::name("t")])
+        .with_timeout_ms(10_000);
+    assert_eq!(client.call(5, &deletion).responses[0].error_code, 0);
+    topic::create(&mut client, "next", 1, &[]);
+    wait_until("the deletion has made room", || {
+        produce(&mut client, "next", 0, batch(None, &[value(0)])).is_ok()
+    });
+}

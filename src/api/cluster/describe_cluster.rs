@@ -65,7 +65,7 @@ pub async fn handle(
     {
         report.add_to(&mut response.unknown_tagged_fields);
     }
-    let image = context.broker.metadata.image();
+    let image = context.broker.metadata.for_clients();
     let view = ClusterView {
         image: &image,
         listener: context.listener_name(),

@@ -17,6 +17,7 @@ use kavka_concepts::trouble_list::TroubleList;
 use kavka_config::support::is_security_class;
 use kavka_config::value::split_list;
 use kavka_controller::settings::protection::protected_topics;
+use kavka_log::label_of;
 use kavka_metadata::{ConfigResource, ConfigResourceType, MetadataImage};
 use kavka_protocol::internal_topics::{TRANSACTION_STATE_TOPIC, is_internal};
 use kavka_security::acl::{AclOperation, ResourceType};
@@ -128,6 +129,10 @@ fn report(context: &RequestContext, list: TroubleList) -> NodeReport {
     };
     report.cluster_id = context.broker.cluster_id.clone();
     report.listener = context.listener_name().to_owned();
+    report.knows_newer_leaders = context.broker.metadata.has_hearsay();
+    if context.broker.raft.lacks_room() {
+        report.full_metadata_dir = Some(label_of(&context.broker.config.metadata_log_dir));
+    }
     // Refusals name users and their addresses, and log lines quote configs.
     report.is_complete = context.has_cluster_permission(AclOperation::DescribeConfigs);
     if !report.is_complete {

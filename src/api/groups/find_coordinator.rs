@@ -56,7 +56,7 @@ pub async fn handle(
     context: &RequestContext,
     request: FindCoordinatorRequest,
 ) -> Result<Reply<FindCoordinatorResponse>, ApiError> {
-    let image = context.broker.metadata.image();
+    let image = context.broker.metadata.for_clients();
     let view = ClusterView {
         image: &image,
         listener: context.listener_name(),

@@ -108,6 +108,9 @@ fn answer_failure(
     error: ApiError,
     refuse: Refuse,
 ) -> Result<Answer, RequestError> {
+    if forwarding::check_in_touch(context).is_err_and(|cut_off| cut_off.code == error.code) {
+        return Err(RequestError::Unanswered(context.api_key.name()));
+    }
     // The forwarding broker gets this error instead of the client, and looks for the active controller.
     if context.is_forwarded && error.code == ErrorCode::NotController {
         return Err(RequestError::NotController);

@@ -30,6 +30,7 @@ pub(crate) async fn forward_unchanged(
     context: &RequestContext,
     body: &[u8],
 ) -> Result<Option<Bytes>, ApiError> {
+    check_in_touch(context)?;
     let (key, version) = (context.api_key, context.api_version);
     let mut frame = BytesMut::new();
     RequestHeader::default()
@@ -57,6 +58,7 @@ pub(crate) async fn forward<R: Request>(
     request: &R,
     version: i16,
 ) -> Result<R::Response, ApiError> {
+    check_in_touch(context)?;
     forward_detached(context, request, version, &context.was_resent).await
 }
 
@@ -74,6 +76,16 @@ pub(crate) fn forward_detached<R: Request, Flag: Deref<Target = AtomicBool>>(
     async move {
         let response = deliver(&channel, envelope?, &was_resent).await?;
         kavka_client::decode_response::<R>(response, version, correlation_id).map_err(unexpected)
+    }
+}
+
+/// Fails if other brokers say that this one is fenced, so that it reaches no controller. The connection is
+/// then closed, because that makes every client try another broker, and an error code would not.
+pub(super) fn check_in_touch(context: &RequestContext) -> Result<(), ApiError> {
+    let (metadata, node_id) = (&context.broker.metadata, context.broker.node_id);
+    match metadata.has_hearsay() && metadata.for_clients().cluster.alive_broker(node_id).is_none() {
+        true => Err(ErrorCode::NetworkException.into()),
+        false => Ok(()),
     }
 }
 

@@ -39,7 +39,7 @@ impl CurrentLeaders {
             &partition.topic_partition.topic,
             partition.topic_partition.partition,
         );
-        let image = self.view.metadata.load();
+        let image = self.view.metadata.for_clients();
         let Some(registration) = image
             .topics
             .by_name(topic)

@@ -24,7 +24,7 @@ pub async fn handle(
     context: &RequestContext,
     request: DescribeTopicPartitionsRequest,
 ) -> Result<Reply<DescribeTopicPartitionsResponse>, ApiError> {
-    let image = context.broker.metadata.image();
+    let image = context.broker.metadata.for_clients();
     let view = ClusterView {
         image: &image,
         listener: context.listener_name(),

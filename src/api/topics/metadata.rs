@@ -30,7 +30,7 @@ pub async fn handle(
     context: &RequestContext,
     request: MetadataRequest,
 ) -> Result<Reply<MetadataResponse>, ApiError> {
-    let image = context.broker.metadata.image();
+    let image = context.broker.metadata.for_clients();
     let view = ClusterView {
         image: &image,
         listener: context.listener_name(),
@@ -67,7 +67,11 @@ pub async fn handle(
     }
     topics.append(&mut denied);
     let mut response = MetadataResponse::default();
-    response.brokers = view.alive_nodes().map(broker).collect();
+    // A broker that knows of its fencing only by hearsay still serves the partitions that nobody took over.
+    let own_id = context.broker.node_id;
+    let fenced_leader =
+        (view.node(own_id)).filter(|own| own.broker.fenced && image.topics.has_leaderships(own_id));
+    response.brokers = view.alive_nodes().chain(fenced_leader).map(broker).collect();
     response.cluster_id = Some(StrBytes::from_string(context.broker.cluster_id.clone()));
     // Any live broker can pass for the controller, because each one forwards requests to it (KIP-590).
     response.controller_id = BrokerId(view.random_alive_broker_id().unwrap_or(NO_ID));

@@ -76,10 +76,12 @@ fn check_owner_and_room(dir: &Path, config: &KafkaConfig, report: &mut Report) -
     }
     let space = rustix::fs::statvfs(dir)?;
     let free = space.f_bavail.saturating_mul(space.f_frsize);
-    let mut needed = config.kavka_log_min_free_bytes.unsigned_abs();
-    if dir == config.metadata_log_dir {
-        needed = needed.saturating_add(config.kavka_metadata_log_reserve_bytes.unsigned_abs());
-    }
+    // Without a setting, the reserve grows into whatever room there is, and this is the least that is of use.
+    let reserve = config.kavka_metadata_log_reserve_bytes.unwrap_or(1 << 20);
+    let needed = config
+        .kavka_log_min_free_bytes
+        .saturating_add(reserve)
+        .unsigned_abs();
     if free < needed {
         let fact = format!("{name} has {free} bytes free, but kavka keeps {needed} in reserve.");
         report.obstacle(Subject::Directories, fact, "Make room on this disk.");

@@ -30,7 +30,7 @@ use crate::topic_partitions::CoordinatorPartitions;
 use kavka_concepts::node_report::NodeReport;
 use kavka_io::clock::Clock;
 use kavka_log::VerificationGuard;
-use kavka_metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_metadata::{LocalReplicaChanges, MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
 use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
 use kavka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kavka_protocol::messages::describe_groups_response::DescribedGroup;
@@ -456,6 +456,10 @@ impl GroupCoordinatorService {
 impl MetadataPublisher for GroupCoordinatorService {
     fn name(&self) -> &'static str {
         "GroupCoordinator"
+    }
+
+    fn on_hearsay(&self, outdated: &LocalReplicaChanges) {
+        self.runtime.on_local_changes(outdated);
     }
 
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {

@@ -21,7 +21,7 @@ use kavka_collections::stable_sort::CollectByInsert;
 use kavka_io::clock::Clock;
 use kavka_io::threads;
 use kavka_log::TopicPartition;
-use kavka_metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_metadata::{LocalReplicaChanges, MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
 use kavka_metrics::Page;
 use kavka_protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
 use kavka_protocol::{ApiError, ErrorCode};
@@ -215,6 +215,10 @@ fn action_of(operation: &StateOperation) -> &'static str {
 impl MetadataPublisher for ShareCoordinatorService {
     fn name(&self) -> &'static str {
         "ShareCoordinator"
+    }
+
+    fn on_hearsay(&self, outdated: &LocalReplicaChanges) {
+        self.runtime.on_local_changes(outdated);
     }
 
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {

@@ -21,7 +21,7 @@ use crate::runtime::{CoordinatorRuntime, OperationContext, PartitionLog, Runtime
 use crate::topic_partitions::CoordinatorPartitions;
 use kavka_io::clock::Clock;
 use kavka_log::TopicPartition;
-use kavka_metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_metadata::{LocalReplicaChanges, MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
 use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_record::{Compression, NO_SEQUENCE};
 use kavka_replica::ProducerIdManager;
@@ -418,6 +418,10 @@ fn is_fatal(error: ErrorCode) -> bool {
 impl MetadataPublisher for TransactionCoordinatorService {
     fn name(&self) -> &'static str {
         "TransactionCoordinator"
+    }
+
+    fn on_hearsay(&self, outdated: &LocalReplicaChanges) {
+        self.runtime.on_local_changes(outdated);
     }
 
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {

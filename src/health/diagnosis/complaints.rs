@@ -10,6 +10,7 @@ use kavka_concepts::node_report::TroubleKind::{self, DiskFailed, DiskFull, DiskS
 use kavka_telemetry::complaints::SETTINGS;
 
 const OF_NODES: &[Kind] = &[
+    Kind::MetadataDiskFull,
     Kind::NoQuorum,
     Kind::BrokerDown,
     Kind::WrongAddress,
@@ -24,7 +25,8 @@ const MODULES_ON_DISKS: [&str; 4] = [
 ];
 
 /// The start of a module's path, and the findings that replace its lines.
-const EXPLAINED_BY: [(&str, &[Kind]); 6] = [
+const EXPLAINED_BY: [(&str, &[Kind]); 7] = [
+    ("kavka::metadata::hearsay", &[Kind::BrokerFenced, Kind::NoQuorum]),
     ("kavka::replica::fetcher", OF_NODES),
     ("kavka::metadata::lifecycle", OF_NODES),
     ("kavka::api::pipeline::forwarding", OF_NODES),

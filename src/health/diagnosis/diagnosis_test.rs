@@ -640,3 +640,26 @@ fn older_node_is_said_to_hide_standstill() {
         assert_eq!(kinds_of(&overview), expected);
     }
 }
+
+#[test]
+fn full_metadata_disk_comes_before_the_fencing_and_asks_for_no_deletion() {
+    let findings = |knows_newer_leaders| {
+        let (path, shortage) = ("/data".to_owned(), Shortage::Bytes);
+        let mut fenced = broker(vec![TroubleKind::DiskFull { path, shortage }]);
+        fenced.state = BrokerState::Fenced;
+        let report = fenced.report.as_mut().unwrap();
+        report.full_metadata_dir = Some("/data".to_owned());
+        report.knows_newer_leaders = knows_newer_leaders;
+        let mut overview = Overview::default();
+        overview.brokers.insert(1, fenced);
+        assert_eq!(kinds_of(&overview), [Kind::MetadataDiskFull, Kind::BrokerFenced]);
+        assert_eq!(commands_of(&overview), "");
+        diagnosis_of(&overview)
+    };
+    assert!(findings(true)[1].effect.contains("sends its clients there"));
+    assert!(
+        findings(false)[1]
+            .effect
+            .contains("lose what they write with acks=1")
+    );
+}

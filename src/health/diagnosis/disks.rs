@@ -19,19 +19,44 @@ pub const DISK_SHARE_MAX: f64 = 0.85;
 /// A disk of which less than this share is used has room for the replicas of a full one.
 const ROOMY_SHARE_MAX: f64 = 0.7;
 /// If a broker calls a disk full although this much is free, the cause is a setting.
-const AMPLE_BYTES: u64 = 64 << 20;
+const AMPLE_BYTES: u64 = 128 << 20;
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let mut findings = Vec::from_iter(case.reported().filter_map(|reported| of_report(case, &reported)));
     for (id, broker) in &case.overview.brokers {
         findings.extend(of_description(case, *id, broker));
     }
+    let without_room = case.overview.full_metadata_dirs();
+    findings.extend(
+        without_room
+            .into_iter()
+            .map(|(id, path)| metadata_disk_full(id, path)),
+    );
     findings
+}
+
+/// Such a node would never learn that a topic is deleted, so no step asks the cluster for anything.
+fn metadata_disk_full(id: i32, path: &str) -> Finding {
+    let title = format!(
+        "The disk {} of node {id} has no room for the metadata log.",
+        name(path)
+    );
+    let effect = "Its reserve is used up too. The node takes no part in the quorum, and its broker is fenced. \
+         Deleting a topic does not free this disk.";
+    Finding::new(Kind::MetadataDiskFull, Level::Trouble, title, effect).step(
+        "Enlarge its file system or its quota, or delete other files on it. A few megabytes are enough, and the \
+         node then returns by itself. Never delete files of a replica or of the metadata log by hand.",
+    )
 }
 
 fn of_report(case: &Case<'_>, reported: &Reported<'_>) -> Option<Finding> {
     let id = reported.node;
     let finding = match reported.kind {
+        TroubleKind::DiskFull { path, .. }
+            if case.overview.full_metadata_dirs().get(&id) == Some(&&**path) =>
+        {
+            return None;
+        }
         TroubleKind::DiskFull { path, shortage } => full(case, id, path, *shortage),
         TroubleKind::DiskStalled { path } => stalled(format!(
             "The disk {} of broker {id} does not respond.",

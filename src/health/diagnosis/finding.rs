@@ -48,6 +48,7 @@ pub enum Level {
 pub(super) enum Kind {
     OtherCluster,
     CertificateExpired,
+    MetadataDiskFull,
     NoQuorum,
     WrongAddress,
     ListenerMissing,

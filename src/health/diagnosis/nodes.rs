@@ -60,18 +60,23 @@ fn no_quorum(case: &Case<'_>) -> Finding {
             None,
         )
     });
-    Finding::new(
+    let finding = Finding::new(
         Kind::NoQuorum,
         Level::Trouble,
         "The quorum has no active controller.",
         "No leader can be elected, and no topic or config can be changed. Partitions work only as long as their \
          leader and its ISR stay up.",
     )
-    .since(age_ms)
-    .step(format!(
+    .since(age_ms);
+    let finding = match case.overview.full_metadata_dirs().is_empty() {
+        true => finding,
+        false => finding.step("Make room for the metadata log on the nodes that have none."),
+    };
+    finding.step(format!(
         "Start the controllers that have stopped. More than half of them must run and reach each other. The \
          controllers are: {controllers}. Restart no other node until then, because it could not register again."
     ))
+    .step("If they all run, their logs say why they elect nobody, as when their disks are full.")
     .step("If most controllers have lost their disks, follow docs/reference/broker/quorum.md, and do not \
          format them yet.")
 }
@@ -117,12 +122,21 @@ fn effect_of_absence(broker: &Broker) -> String {
 
 fn fenced_broker(case: &Case<'_>, id: i32, broker: &Broker) -> Finding {
     let title = format!("Broker {id} runs, but it is fenced.");
-    let finding = Finding::new(
-        Kind::BrokerFenced,
-        Level::Trouble,
-        title,
-        effect_of_absence(broker),
-    );
+    let for_clients = match &broker.report {
+        Some(report) if report.knows_newer_leaders => {
+            " It has heard of the new leaders from other brokers, and sends its clients there."
+        }
+        _ if case.overview.is_unaware_of_fencing(id) => {
+            " It has not heard so. Clients that still use it may wait, and lose what they write with acks=1, \
+             until it is back or you stop it."
+        }
+        _ => "",
+    };
+    let effect = effect_of_absence(broker) + for_clients;
+    let finding = Finding::new(Kind::BrokerFenced, Level::Trouble, title, effect);
+    if case.overview.full_metadata_dirs().contains_key(&id) {
+        return finding.step("Make room for its metadata log.");
+    }
     match controllers_out_of_reach(case, Some(id)) {
         Some((controllers, age_ms)) => finding.since(age_ms).step(format!(
             "It reaches no active controller. Open the network from its machine to the controllers, which it \
@@ -217,6 +231,9 @@ fn silent_voter(case: &Case<'_>, voter: &Voter, to_spare: usize) -> Finding {
         "metadata-quorum",
         &format!("remove-controller --controller-id {id} {directory}"),
     );
+    if case.overview.full_metadata_dirs().contains_key(&id) {
+        return finding.step("Make room for its metadata log.");
+    }
     if voter.has_new_disk {
         return finding
             .step(

@@ -194,7 +194,11 @@ fn under_min_isr(case: &Case<'_>, sets: &[&ReplicaSet]) -> Finding {
 fn under_replicated(case: &Case<'_>, sets: &[&ReplicaSet]) -> Finding {
     let title = format!("{} under-replicated.", partitions_are(sets.len()));
     let mut in_sync = sets.iter().flat_map(|set| &set.in_sync);
+    let mut members = sets.iter().flat_map(|set| &set.members);
     let for_clients = match in_sync.all(|id| case.overview.is_running(*id)) {
+        true if members.any(|id| case.overview.is_unaware_of_fencing(*id)) => {
+            "Clients of a fenced broker may wait."
+        }
         true => "Clients do not notice.",
         false => "Where a dead broker is still in the ISR, producers with acks=all wait.",
     };

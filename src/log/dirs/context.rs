@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use super::LogDir;
 use super::open_file_cache::OpenFileCache;
 use crate::unified_log::settings::SettingsByPartition;
-use crate::{LogConfig, LogError, LogManagerConfig, RecoveryProgress, Reserve, TopicPartition};
+use crate::{LogConfig, LogError, LogManagerConfig, RecoveryProgress, TopicPartition};
 use kavka_concepts::copy_append::MARK;
 use kavka_config::tiering::TierPolicy;
 use kavka_io::clock::Clock;
@@ -42,8 +42,8 @@ pub struct LogContext {
     pub(crate) boot_id: Option<String>,
     pub max_transaction_timeout_ms: i32,
     pub producer_id_expiration_ms: AtomicI32,
-    /// A file that holds disk space for the metadata log, and is deleted when the disk is full.
-    pub reserve: OnceLock<Reserve>,
+    /// Whether any of `log.dirs` was full at the last check.
+    pub is_any_log_dir_full: AtomicBool,
     /// It is set before the logs are loaded, if the node has tiered storage.
     pub tier_policies: OnceLock<TierPolicies>,
     pub own_limits: OnceLock<OwnLimits>,
@@ -75,7 +75,7 @@ impl LogContext {
             clock,
             max_transaction_timeout_ms: config.max_transaction_timeout_ms,
             producer_id_expiration_ms: AtomicI32::new(config.producer_id_expiration_ms),
-            reserve: OnceLock::new(),
+            is_any_log_dir_full: AtomicBool::new(false),
             tier_policies: OnceLock::new(),
             own_limits: OnceLock::new(),
             recovery: Arc::default(),

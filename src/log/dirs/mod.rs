@@ -29,6 +29,7 @@ use parking_lot::Mutex;
 use self::boot_marker::BootMarker;
 use self::cleaner_checkpoint::CleanerCheckpoint;
 use self::deferred::DeferredWork;
+use self::reserve::Reserve;
 use self::space::SpaceGate;
 use self::topic_ids::TopicIds;
 use self::unsynced::Unsynced;
@@ -65,6 +66,7 @@ pub struct LogDir {
     unsynced_deletions: Unsynced,
     /// Whether the disk is full.
     space: SpaceGate,
+    reserve: Reserve,
     /// Read at its first use. The lock is held while the file is written.
     cleaner_checkpoint: Mutex<Option<CleanerCheckpoint>>,
     /// The id of the topic to which the logs of each name belong. Read at its first use, too.
@@ -93,6 +95,7 @@ impl LogDir {
             unsynced: Unsynced::default(),
             unsynced_deletions: Unsynced::default(),
             space: SpaceGate::default(),
+            reserve: Reserve::default(),
             cleaner_checkpoint: Mutex::default(),
             topic_ids: Mutex::default(),
             deferred: DeferredWork::default(),
@@ -219,7 +222,8 @@ impl LogDir {
 
     pub fn write_checkpoint(&self, name: &str, offsets: &PartitionOffsets) -> Result<(), LogError> {
         self.sync_deletions()?;
-        self.write_text(&self.path.join(name), &format_offsets(name, offsets))
+        let (path, text) = (self.path.join(name), format_offsets(name, offsets));
+        self.with_reserve(|| self.write_text(&path, &text))
     }
 
     pub fn has_checkpoint(&self, name: &str) -> bool {

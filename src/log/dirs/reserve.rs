@@ -1,102 +1,197 @@
-//! A file that holds disk space in reserve for the metadata log.
+//! A file that holds disk space in reserve, for the writes without which a full disk could not be emptied.
 //!
-//! On a full disk the file is deleted, so that the node can still start and record the deletion of topics. It
-//! is created again when there is space. Producers do not get the freed space: see `space.rs`. Apache Kafka
-//! has no such file, and does not start on a full disk.
+//! Such a write shortens the file by what it needs, and the file takes back whatever becomes free. So neither
+//! records nor another program get its space. A full directory reopens only when the file is whole again.
+//! Apache Kafka has no such file, and does not start on a full disk.
 
 use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
+
+use super::LogDir;
 use super::partition_files::remove_if_exists;
-use kavka_io::disk::{Disk, OpenMode};
+use crate::LogError;
+use kavka_io::disk::{DiskSpace, OpenMode, is_no_space};
 use kavka_telemetry::{error, warn};
 
 pub(crate) const FILE_NAME: &str = ".kavka_reserve";
-const CHUNK_BYTES: usize = 64 * 1024;
+const CHUNK_BYTES: u64 = 64 * 1024;
+/// The first slice that a write gets. Each further one is twice as large.
+const SLICE_BYTES: u64 = 8 * 1024;
+const SMALL_BYTES: u64 = 1 << 20;
+/// This holds a few snapshots of a cluster with 100,000 partitions.
+const LARGE_BYTES: u64 = 64 << 20;
+/// While this much is free, a small reserve is enough. It spares most starts the writing of a large one.
+const FAR_FROM_FULL_BYTES: u64 = 4 << 30;
 
-#[derive(Debug, Clone)]
-pub struct Reserve {
-    disk: Arc<dyn Disk>,
-    path: PathBuf,
-    bytes: u64,
+/// Each use leaves a part of the reserve to the later ones.
+#[derive(Debug, Clone, Copy)]
+pub enum ReserveUse {
+    /// Checkpoints, and the roll with which retention frees an active segment.
+    Partitions,
+    MetadataRecords,
+    /// Elections, and the snapshots that let the metadata log be shortened.
+    LastResort,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Reserve {
+    /// `kavka.metadata.log.reserve.bytes`. This lock is held while the file changes.
+    setting: Mutex<Option<u64>>,
+    /// The size that the file has, and the size that it should have.
+    held: AtomicU64,
+    wanted: AtomicU64,
+}
+
+/// Without a setting it is a 64th of the disk, within bounds, and never more than a 16th.
+fn wanted_bytes(setting: Option<u64>, space: DiskSpace) -> u64 {
+    let largest = match space.usable_bytes > FAR_FROM_FULL_BYTES {
+        true => SMALL_BYTES,
+        false => LARGE_BYTES,
+    };
+    match setting {
+        Some(bytes) => bytes.min(space.total_bytes / 2),
+        None => (space.total_bytes / 64)
+            .clamp(SMALL_BYTES, largest)
+            .min(space.total_bytes / 16),
+    }
 }
 
 impl Reserve {
-    /// `bytes` is `kavka.metadata.log.reserve.bytes`. With 0 there is no reserve.
-    pub fn new(disk: Arc<dyn Disk>, metadata_log_dir: &Path, bytes: u64) -> Self {
-        Self {
-            disk,
-            path: metadata_log_dir.join(FILE_NAME),
-            bytes,
+    pub(super) fn wanted_bytes(&self) -> u64 {
+        self.wanted.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn is_whole(&self) -> bool {
+        self.held.load(Ordering::Relaxed) >= self.wanted_bytes()
+    }
+}
+
+impl LogDir {
+    fn reserve_path(&self) -> PathBuf {
+        self.path.join(FILE_NAME)
+    }
+
+    /// The caller holds `setting`. A file system that does not tell its space gets no reserve.
+    fn measure_reserve(&self, setting: Option<u64>) -> (u64, Option<DiskSpace>) {
+        let (held, space) = (
+            self.disk.file_len(&self.reserve_path()).unwrap_or(0),
+            self.measure(),
+        );
+        let wanted = space.map_or(0, |space| wanted_bytes(setting, space));
+        self.reserve.held.store(held, Ordering::Relaxed);
+        self.reserve.wanted.store(wanted, Ordering::Relaxed);
+        (held, space)
+    }
+
+    /// On a full disk, the small writes of the start get a little of the reserve.
+    pub(crate) fn open_reserve(&self, setting: Option<u64>) {
+        *self.reserve.setting.lock() = setting;
+        let (held, space) = self.measure_reserve(setting);
+        let slice = CHUNK_BYTES.min(held / 16);
+        if space.is_some_and(|space| space.usable_bytes < slice) {
+            self.mark_full_for_reserve();
+            self.release_reserve(slice, 0);
         }
     }
 
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
+    /// While the directory is full and lives on its reserve: how much is left of that.
+    pub(crate) fn reserve_in_use(&self) -> Option<u64> {
+        (self.is_full() && !self.reserve.is_whole()).then(|| self.reserve.held.load(Ordering::Relaxed))
     }
 
-    pub(crate) fn is_missing(&self) -> bool {
-        !self.disk.exists(&self.path)
+    /// Like [`Self::with_reserve_for`], for a write of a partition or a checkpoint.
+    pub(crate) fn with_reserve<T>(&self, write: impl FnMut() -> Result<T, LogError>) -> Result<T, LogError> {
+        self.with_reserve_for(ReserveUse::Partitions, LogError::is_no_space, write)
     }
 
-    pub(crate) fn dir(&self) -> &Path {
-        self.path.parent().unwrap_or(&self.path)
-    }
-
-    fn usable_bytes(&self) -> io::Result<u64> {
-        Ok(self.disk.space(self.dir())?.usable_bytes)
-    }
-
-    /// Frees the reserve if a start would otherwise lack the space for its writes.
-    pub fn give_up_if_needed(&self) {
-        if self.usable_bytes().is_ok_and(|usable| usable < self.bytes) {
-            self.give_up();
+    /// Repeats a write for as long as it lacks space, and the reserve has some for that use.
+    pub fn with_reserve_for<T, E>(
+        &self,
+        purpose: ReserveUse,
+        lacks_space: impl Fn(&E) -> bool,
+        mut write: impl FnMut() -> Result<T, E>,
+    ) -> Result<T, E> {
+        let kept = match purpose {
+            ReserveUse::Partitions => self.reserve.wanted_bytes() / 2,
+            ReserveUse::MetadataRecords => self.reserve.wanted_bytes() / 4,
+            ReserveUse::LastResort => 0,
+        };
+        let mut slice = SLICE_BYTES;
+        loop {
+            let result = write();
+            if !result.as_ref().is_err_and(&lacks_space) {
+                return result;
+            }
+            self.mark_full_for_reserve();
+            if !self.release_reserve(slice, kept) {
+                return result;
+            }
+            slice = slice.saturating_mul(2);
         }
     }
 
-    /// Deletes the file. Returns false if that freed nothing.
-    pub fn give_up(&self) -> bool {
-        if !self.disk.exists(&self.path) {
+    /// Returns false if that freed nothing. With its last byte the file goes too, which frees an inode.
+    fn release_reserve(&self, bytes: u64, kept: u64) -> bool {
+        let (_changing, path) = (self.reserve.setting.lock(), self.reserve_path());
+        let held = self.reserve.held.load(Ordering::Relaxed);
+        if held <= kept {
             return false;
         }
-        let result = remove_if_exists(&*self.disk, &self.path);
-        match &result {
-            Ok(()) => warn!("the disk is full, so {} was deleted", self.path.display()),
-            Err(error) => error!("cannot delete {} to free space: {error}", self.path.display()),
+        let left = held.saturating_sub(bytes).max(kept);
+        let released = match left {
+            0 => remove_if_exists(&*self.disk, &path),
+            _ => (self.disk.open(&path, OpenMode::ReadWrite)).and_then(|file| file.set_len(left)),
+        };
+        // A file system that copies on write may lack the room to shorten a file, but not to remove it.
+        let released = match released {
+            Err(error) if is_no_space(&error) => remove_if_exists(&*self.disk, &path).map(|()| 0),
+            released => released.map(|()| left),
+        };
+        match &released {
+            Ok(left) => self.reserve.held.store(*left, Ordering::Relaxed),
+            Err(error) => error!("cannot shorten {} to free space: {error}", path.display()),
         }
-        result.is_ok()
+        released.is_ok()
     }
 
-    /// Creates the file if it is missing and twice its size is free. With less free space, the new file would
-    /// leave so little that `give_up_if_needed` deletes it again.
-    pub fn restore(&self) {
-        if self.bytes == 0 || self.disk.exists(&self.path) {
+    /// Lets the file grow towards its size. It takes all that is free on a full disk, and otherwise half.
+    pub(crate) fn refill_reserve(&self) {
+        let setting = self.reserve.setting.lock();
+        let (held, Some(space)) = self.measure_reserve(*setting) else {
+            return;
+        };
+        // Another directory may share the file system. Records must not get the slices of its reserve.
+        if space.usable_bytes < CHUNK_BYTES.min(self.reserve.wanted_bytes()) {
+            self.mark_full_for_reserve();
+        }
+        let room = held.saturating_add(space.usable_bytes) / if self.is_full() { 1 } else { 2 };
+        let goal = self.reserve.wanted_bytes().min(room);
+        if goal <= held {
             return;
         }
-        let needed = self.bytes.saturating_mul(2);
-        let has_room = self.usable_bytes().is_ok_and(|usable| usable >= needed);
-        if has_room && let Err(error) = self.write() {
-            warn!("cannot create {}: {error}", self.path.display());
-            // The next call would take a partial file for a complete one.
-            let _ = remove_if_exists(&*self.disk, &self.path);
+        if let Err(error) = self.extend_reserve(held, goal)
+            && !is_no_space(&error)
+        {
+            warn!("cannot write {}: {error}", self.reserve_path().display());
         }
+        self.measure_reserve(*setting);
     }
 
     /// Writes random bytes, which no file system can compress.
-    fn write(&self) -> io::Result<()> {
-        let file = self.disk.open(&self.path, OpenMode::CreateTruncate)?;
-        let mut random = fastrand::Rng::new();
-        let mut chunk = vec![0; CHUNK_BYTES];
-        let mut position = 0;
-        while position < self.bytes {
+    fn extend_reserve(&self, from: u64, to: u64) -> io::Result<()> {
+        let file = self.disk.open(&self.reserve_path(), OpenMode::Create)?;
+        let (mut random, mut chunk) = (fastrand::Rng::new(), vec![0; CHUNK_BYTES as usize]);
+        let written = (from..to).step_by(chunk.len()).try_for_each(|position| {
             random.fill(&mut chunk);
-            let length = CHUNK_BYTES.min(usize::try_from(self.bytes - position).unwrap_or(CHUNK_BYTES));
-            file.write_all_at(&chunk[..length], position)?;
-            position += length as u64;
-        }
+            file.write_all_at(&chunk[..CHUNK_BYTES.min(to - position) as usize], position)
+        });
         // Some file systems allocate the blocks only at the sync.
         file.sync_data()
+            .or_else(|error| file.set_len(from).and(Err(error)))?;
+        written
     }
 }
 

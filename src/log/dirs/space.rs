@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::LogDir;
-use crate::{LogError, Reserve};
+use crate::LogError;
 use kavka_concepts::node_report::Shortage;
 use kavka_io::clock::{AtomicMonotonicMs, Clock};
 use kavka_io::disk::{DiskSpace, OpenMode, is_no_space};
@@ -46,9 +46,6 @@ pub(super) struct SpaceGate {
     next_probe_ms: AtomicMonotonicMs,
     /// `kavka.log.min.free.bytes`: with less free space the directory counts as full.
     min_free_bytes: AtomicU64,
-    /// The size of the `Reserve`: a file that is deleted on a full disk, so that the metadata log can still
-    /// grow.
-    reserve_bytes: AtomicU64,
 }
 
 impl LogDir {
@@ -114,7 +111,7 @@ impl LogDir {
         (self.disk.usable_inodes(&self.path)? < TRIAL_FILES).then_some(Shortage::Inodes)
     }
 
-    fn measure(&self) -> Option<DiskSpace> {
+    pub(super) fn measure(&self) -> Option<DiskSpace> {
         self.disk.space(&self.path).ok()
     }
 
@@ -143,19 +140,20 @@ impl LogDir {
         self.space.min_free_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Notes the size of the reserve. If the node has deleted the reserve to be able to start, and space is
-    /// still short, this also marks the directory full. The freed space is thus left to the metadata log.
-    pub fn set_reserve(&self, reserve: &Reserve) {
-        self.space.reserve_bytes.store(reserve.bytes(), Ordering::Relaxed);
-        // Space counts as short until `Reserve::restore` would succeed, which needs twice the reserve's size.
-        let needed = reserve.bytes().saturating_mul(2).saturating_add(REOPEN_BYTES);
-        let was_given_up = reserve.bytes() > 0 && reserve.is_missing();
-        if was_given_up && self.free_bytes().is_some_and(|free| free < needed) {
-            self.mark_full(
-                Shortage::Bytes,
-                "the remaining space is reserved for the metadata log",
-            );
+    pub(super) fn mark_full_for_reserve(&self) {
+        if !self.is_full() {
+            let shortage = self.evident_shortage(self.measure()).unwrap_or_default();
+            self.mark_full(shortage, "the remaining space is kept in reserve");
         }
+    }
+
+    /// Gives what is free to the reserve, and then measures. Writing the reserve is too slow for an append.
+    pub(crate) fn check_room(&self) {
+        // The reserve goes by free bytes, so it would take back the inode or the quota that it has freed.
+        if !self.is_full_despite_free_bytes() {
+            self.refill_reserve();
+        }
+        self.probe_space();
     }
 
     /// Measures the free space, and closes or reopens the directory for appends.
@@ -171,7 +169,9 @@ impl LogDir {
         let Some(_probing) = self.space.probing.try_lock() else {
             return;
         };
-        match self.lasting_shortage(min_free) {
+        // If nothing else is short, the next `check_room` refills the reserve.
+        let short_reserve = (!self.reserve.is_whole()).then_some(Shortage::Bytes);
+        match self.lasting_shortage(min_free).or(short_reserve) {
             Some(shortage) => *self.space.shortage.lock() = shortage,
             None => {
                 self.space.is_full.store(false, Ordering::Release);
@@ -183,8 +183,8 @@ impl LogDir {
     /// What a full directory still lacks. The count of inodes only names the cause of a failed trial, because
     /// some file systems always report that none is free.
     fn lasting_shortage(&self, min_free: u64) -> Option<Shortage> {
-        let reserve = self.space.reserve_bytes.load(Ordering::Relaxed);
-        // The directory reopens only if the reserve would fit too.
+        // What another directory on this file system takes from its reserve must not reopen this one.
+        let reserve = self.reserve.wanted_bytes();
         let needed = min_free.saturating_add(reserve).saturating_add(REOPEN_BYTES);
         let space = self.measure();
         let trial_bytes = match space {

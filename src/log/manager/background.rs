@@ -268,7 +268,13 @@ impl LogManager {
 
     fn apply_retention(&self, log: &UnifiedLog, now_ms: i64) {
         let start_before = log.log_start_offset();
-        warn_on_error(log, "retention", log.delete_old_segments(now_ms).map(drop));
+        // The roll of an expired active segment needs a little space.
+        let deleted = log.log_dir().with_reserve(|| log.delete_old_segments(now_ms));
+        warn_on_error(
+            log,
+            "retention",
+            deleted.and_then(|_| log.expire_up_to_high_watermark(now_ms)),
+        );
         // During a cleaning the expired files stay, so only the checkpoint keeps a crash from serving them.
         if log.log_start_offset() > start_before.max(log.segments()[0].base_offset())
             && let Some(dir) = self.dirs.iter().find(|dir| dir.holds(log))

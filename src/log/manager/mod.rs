@@ -45,7 +45,7 @@ use super::checkpoint::CLEAN_SHUTDOWN;
 use super::cleaner::Cleaner;
 use super::dirs::LogDir;
 use super::dirs::context::LogContext;
-use super::{LogConfig, LogError, Reserve, TopicPartition, UnifiedLog, checkpoint};
+use super::{LogConfig, LogError, TopicPartition, UnifiedLog, checkpoint};
 use kavka_collections::shared_map::SharedMap;
 use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::disk::{Disk, DiskLock, is_no_space};
@@ -72,6 +72,8 @@ pub struct LogManagerConfig {
     pub producer_id_expiration_ms: i32,
     /// How many files the logs may keep open.
     pub max_open_files: usize,
+    /// `kavka.metadata.log.reserve.bytes`. With `None`, each reserve scales with its disk.
+    pub reserve_bytes: Option<u64>,
     pub on_log_dir_failure: LogDirFailureListener,
 }
 
@@ -85,6 +87,7 @@ impl LogManagerConfig {
             max_transaction_timeout_ms: 900_000,
             producer_id_expiration_ms: 86_400_000,
             max_open_files: 8_000,
+            reserve_bytes: Some(0),
             on_log_dir_failure: Arc::new(|_, _| {}),
         }
     }
@@ -188,6 +191,7 @@ fn create_and_lock(disk: &dyn Disk, path: &Path) -> io::Result<Option<Box<dyn Di
 impl ManagedDir {
     fn open(path: &Path, config: &LogManagerConfig, disk: &Arc<dyn Disk>) -> Result<Self, LogError> {
         let dir = LogDir::new(path, Arc::clone(disk), Arc::clone(&config.on_log_dir_failure));
+        dir.open_reserve(config.reserve_bytes);
         let lock = match create_and_lock(&**disk, path) {
             Ok(Some(lock)) => lock,
             Ok(None) => {
@@ -580,16 +584,6 @@ impl LogManager {
         logs.filter(|log| dir.holds(log)).collect()
     }
 
-    /// The reserve is a file that holds disk space for the metadata log, and is deleted when the disk is
-    /// full.
-    pub fn set_reserve(&self, reserve: Reserve) {
-        for dir in &self.dirs {
-            dir.dir.set_reserve(&reserve);
-        }
-        // It is set only once, at the start.
-        let _ = self.context.reserve.set(reserve);
-    }
-
     /// Sets `kavka.log.min.free.bytes` for every directory.
     pub fn set_min_free_bytes(&self, bytes: u64) {
         for dir in &self.dirs {
@@ -598,10 +592,14 @@ impl LogManager {
     }
 
     /// Measures the free space of every directory, and releases preallocated space in a full one. The server
-    /// calls this regularly, so that appends need not measure. It also creates a deleted reserve again.
+    /// calls this regularly, so that appends need not measure. It also refills the reserves.
     pub fn check_room(&self) {
-        for dir in self.all_dirs().iter().filter(|dir| dir.dir.is_online()) {
-            dir.dir.probe_space();
+        for dir in self
+            .all_dirs()
+            .iter()
+            .filter(|dir| dir.dir.is_online() && !dir.is_stalled())
+        {
+            dir.dir.check_room();
             if dir.dir.is_full() {
                 for log in self.current_and_future_logs_in(dir) {
                     log.release_preallocated_space();
@@ -612,14 +610,10 @@ impl LogManager {
         }
         // This records since when each directory is full or offline.
         self.note_conditions();
-        if let Some(reserve) = self.context.reserve.get() {
-            // The reserve goes by free bytes, so it would take back the inode or the quota that it has freed.
-            let is_short =
-                |dir: &Arc<ManagedDir>| dir.path() == reserve.dir() && dir.dir.is_full_despite_free_bytes();
-            if !self.all_dirs().iter().any(is_short) {
-                reserve.restore();
-            }
-        }
+        let is_any_full = self.online_dirs().any(|dir| dir.dir.is_full());
+        self.context
+            .is_any_log_dir_full
+            .store(is_any_full, Ordering::Relaxed);
     }
 
     pub fn live_log_dirs(&self) -> Vec<PathBuf> {

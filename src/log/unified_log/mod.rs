@@ -91,7 +91,7 @@ use super::error::unless_disk_full;
 use super::leader_epoch_cache::LeaderEpochCache;
 use super::producer_state::{BatchStart, ProducerState, ProducerStateEntry};
 use super::segment::{LogSegment, Segments, floor_segment};
-use super::{LogConfig, LogError, LogOffsetMetadata, ProducerStateSummary, Reserve, TopicPartition};
+use super::{LogConfig, LogError, LogOffsetMetadata, ProducerStateSummary, TopicPartition};
 use kavka_telemetry::complaints::Cause;
 
 /// Retention, the cleaner and a truncation remove this many segments before they let other work in.
@@ -338,11 +338,6 @@ impl UnifiedLog {
                 self.log_end_offset(),
             ]
         })
-    }
-
-    /// Frees the space that is reserved for the metadata log. Returns false if none is left.
-    pub fn give_up_reserve(&self) -> bool {
-        self.files.context.reserve.get().is_some_and(Reserve::give_up)
     }
 
     /// Takes the `writer` lock, unless the log is closed or its directory is offline.

@@ -8,6 +8,8 @@
 //! keeps a truncation from creating files of the same names meanwhile, and is released after every few
 //! segments.
 
+mod room;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 

@@ -23,7 +23,7 @@ use crate::error::unless_disk_full;
 use crate::leader_epoch_cache::LeaderEpochCache;
 use crate::producer_state::snapshot::decode_snapshot;
 use crate::segment::{LogSegment, floor_segment};
-use crate::{LogError, LogOffsetMetadata, UnifiedLog};
+use crate::{LogError, LogOffsetMetadata, ReserveUse, UnifiedLog};
 use kavka_io::disk::is_no_space;
 use kavka_telemetry::info;
 
@@ -224,8 +224,11 @@ impl UnifiedLog {
         self.begin_truncation(writer, offset, self.log_start_offset().min(log_start_offset))?;
         self.delete_newest_first(writer, &self.segments(), aside)?;
         // The old segments are gone, so the log cannot go on even if the disk is only full.
-        let segment = LogSegment::create(&self.files, offset, &self.config(), NO_SUFFIX)
-            .map_err(|error| self.log_dir().fail(&self.dir(), "creating a segment in", error))?;
+        let create = || LogSegment::create(&self.files, offset, &self.config(), NO_SUFFIX);
+        let segment = (self
+            .log_dir()
+            .with_reserve_for(ReserveUse::LastResort, is_no_space, create))
+        .map_err(|error| self.log_dir().fail(&self.dir(), "creating a segment in", error))?;
         self.segments.store(Arc::new(vec![segment]));
         self.change_epochs(writer, |epochs| epochs.truncate_from_end(0))?;
         self.remove_all_snapshots(writer)?;

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use kavka_io::clock::MonotonicMs;
@@ -30,7 +31,7 @@ use crate::{
 };
 use kavka_io::disk::{Disk, OpenMode, is_no_space};
 use kavka_log::metadata_move::{save_as_stray, stray_path};
-use kavka_log::{FetchIsolation, LogError, UnifiedLog};
+use kavka_log::{FetchIsolation, LogError, ReserveUse, UnifiedLog};
 use kavka_protocol::ErrorCode;
 use kavka_record::{BatchHeader, Batches, crc_is_valid};
 use kavka_telemetry::{error, warn};
@@ -60,6 +61,8 @@ pub struct MetadataLog {
     snapshots: Mutex<BTreeMap<OffsetAndEpoch, SnapshotFile>>,
     /// The `.deleted` files, each with the time at which it is due for removal.
     forgotten: Mutex<Vec<(PathBuf, MonotonicMs)>>,
+    /// True if a write since the last append has found no room, not even in its part of the reserve.
+    lacks_room: AtomicBool,
 }
 
 fn log_error(error: LogError) -> RaftError {
@@ -88,6 +91,7 @@ impl MetadataLog {
             dir,
             snapshots: Mutex::new(BTreeMap::new()),
             forgotten: Mutex::new(Vec::new()),
+            lacks_room: AtomicBool::new(false),
         };
         metadata_log.recover_snapshots()?;
         metadata_log.truncate_to_latest_snapshot()?;
@@ -443,22 +447,48 @@ impl MetadataLog {
             .collect()
     }
 
-    /// The batches are durable after [`MetadataLog::flush`]. If the disk is full, the reserve file is
-    /// deleted, which holds space back for this log, and the append is tried once more.
+    /// The batches are durable after [`MetadataLog::flush`].
     pub fn append(&self, batches: &Bytes) -> Result<(), RaftError> {
-        let mut appended = self.log.append_prepared(batches);
-        if appended.as_ref().is_err_and(|error| error.is_no_space()) {
-            let has_made_room = self.log.give_up_reserve();
-            if has_made_room {
-                appended = self.log.append_prepared(batches);
-            }
-        }
+        let append = || self.log.append_prepared(batches);
+        let dir = self.log.log_dir();
+        let appended = dir.with_reserve_for(ReserveUse::MetadataRecords, LogError::is_no_space, append);
+        let lacks_room = appended.as_ref().is_err_and(LogError::is_no_space);
+        self.lacks_room.store(lacks_room, Ordering::Relaxed);
         appended.map(drop).map_err(log_error)
     }
 
-    /// Deletes the reserve file to make room. Returns false if there is none left.
-    pub fn give_up_reserve(&self) -> bool {
-        self.log.give_up_reserve()
+    /// Repeats a write for as long as the disk is full and the directory's reserve has any space left.
+    pub fn with_reserve<T>(&self, write: impl FnMut() -> Result<T, RaftError>) -> Result<T, RaftError> {
+        let dir = self.log.log_dir();
+        let written = dir.with_reserve_for(ReserveUse::LastResort, RaftError::is_no_space, write);
+        if written.as_ref().is_err_and(RaftError::is_no_space) {
+            self.lacks_room.store(true, Ordering::Relaxed);
+        }
+        written
+    }
+
+    pub fn lacks_room(&self) -> bool {
+        self.lacks_room.load(Ordering::Relaxed) && self.log.is_directory_full()
+    }
+
+    /// Returns what is left of the reserve, if the log must give up its history to go on. The history proves
+    /// which topics were deleted, so it goes only where a deletion may depend on this node: on a voter, and
+    /// on a broker whose partitions fill a disk.
+    pub fn room_while_short(&self, is_voter: bool) -> Option<u64> {
+        let left = self.log.reserve_in_use();
+        left.filter(|_| is_voter || self.log.is_any_log_dir_full())
+    }
+
+    /// Starts the log at this snapshot, and frees all that is older at once.
+    pub fn shorten_to(&self, id: OffsetAndEpoch, now_ms: i64) -> Result<(), RaftError> {
+        let is_within_log =
+            (self.log.log_start_offset() + 1..=self.log.high_watermark()).contains(&id.offset);
+        if !is_within_log || !self.contains_snapshot(id) || !self.check_snapshot(id)? {
+            return Ok(());
+        }
+        self.forget_snapshots_before(id, MonotonicMs::START)?;
+        self.remove_forgotten(MonotonicMs::MAX)?;
+        self.log.free_metadata_below(id.offset, now_ms).map_err(log_error)
     }
 
     pub fn flush(&self) -> Result<(), RaftError> {

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::control::ControlRecord;
+use super::metadata_log::MetadataLog;
 use super::records::{self, DecodedBatch};
 use crate::machine::voters::VoterSet;
 use crate::{CommittedBatch, OffsetAndEpoch, RaftError, SnapshotContents, VersionedRecord};
@@ -83,6 +84,8 @@ pub struct PartialSnapshot {
     file: Arc<dyn DiskFile>,
     size: u64,
     is_published: bool,
+    /// The log whose reserve it may use on a full disk.
+    log: Option<Arc<MetadataLog>>,
 }
 
 impl PartialSnapshot {
@@ -105,13 +108,22 @@ impl PartialSnapshot {
             file,
             size: 0,
             is_published: false,
+            log: None,
         })
     }
 
+    pub fn use_reserve_of(&mut self, log: &Arc<MetadataLog>) {
+        self.log = Some(Arc::clone(log));
+    }
+
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), RaftError> {
-        self.file
-            .write_all_at(bytes, self.size)
-            .map_err(|error| RaftError::io("writing", &self.path, error))?;
+        let write = || {
+            let written = self.file.write_all_at(bytes, self.size);
+            written.map_err(|error| RaftError::io("writing", &self.path, error))
+        };
+        self.log
+            .as_ref()
+            .map_or_else(write, |log| log.with_reserve(write))?;
         self.size += bytes.len() as u64;
         Ok(())
     }
@@ -178,6 +190,10 @@ impl SnapshotWriter {
         }
         writer.append_control(&header, now_ms)?;
         Ok(writer)
+    }
+
+    pub fn use_reserve_of(&mut self, log: &Arc<MetadataLog>) {
+        self.partial.use_reserve_of(log);
     }
 
     /// Writes one data batch, or several if the records are too large for one.

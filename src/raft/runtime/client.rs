@@ -207,6 +207,28 @@ impl RaftClient {
         self.shared.status.lock().contact_lost_ms
     }
 
+    /// Counts the turns of the raft thread in which this node had all that is committed. The count stands
+    /// still if the node is cut off, stores nothing, or hangs on its disk.
+    #[doc(hidden)]
+    pub fn caught_up_turns(&self) -> u64 {
+        self.shared.status.lock().caught_up_turns
+    }
+
+    /// True if the disk is so full that this node stores no metadata.
+    #[doc(hidden)]
+    pub fn lacks_room(&self) -> bool {
+        self.shared.log.lacks_room()
+    }
+
+    /// While the log lives on the reserve, it is shortened at each snapshot. Its last two stretches between
+    /// snapshots stay, and must leave most of the reserve to the snapshots and to a burst of changes.
+    #[doc(hidden)]
+    pub fn bytes_between_snapshots_max(&self) -> Option<usize> {
+        let left = self.shared.log.room_while_short(self.is_voter())?;
+        let bytes = if self.lacks_room() { 1 } else { left / 8 };
+        usize::try_from(bytes.max(1)).ok()
+    }
+
     /// Whether this node has ever seen a quorum. Any epoch above 0 proves that. Records and voters that have
     /// arrived since the start need no check: they come from a leader, so the epoch has risen before them.
     pub fn past(&self) -> QuorumPast {
@@ -306,15 +328,18 @@ impl RaftClient {
         let quorum = self.quorum();
         let last_offset = id.offset - 1;
         let now_ms = || self.shared.clock.now_ms();
-        let mut writer = SnapshotWriter::create(
-            Arc::clone(log.disk()),
-            log.dir(),
-            id,
-            last_contained_log_timestamp,
-            quorum.kraft_version_at(last_offset),
-            quorum.voters_at(last_offset),
-            now_ms(),
-        )?;
+        let mut writer = log.with_reserve(|| {
+            SnapshotWriter::create(
+                Arc::clone(log.disk()),
+                log.dir(),
+                id,
+                last_contained_log_timestamp,
+                quorum.kraft_version_at(last_offset),
+                quorum.voters_at(last_offset),
+                now_ms(),
+            )
+        })?;
+        writer.use_reserve_of(log);
         let mut list = Vec::with_capacity(RECORDS_PER_BATCH);
         loop {
             list.clear();

@@ -33,7 +33,7 @@ use crate::machine::node::{Input, LogView, Now, Output, RaftNode, ResponseToken}
 use crate::machine::roles::ElectionState;
 use crate::machine::rpc::{OutgoingRequest, RaftRequest, RaftResponse, RequestId, SendResult};
 use crate::machine::voters::QuorumHistory;
-use crate::{RaftClient, RaftConfig, RaftError, RaftListener};
+use crate::{OffsetAndEpoch, RaftClient, RaftConfig, RaftError, RaftListener};
 use kavka_client::{Address, ControllerNode};
 use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::disk::Disk;
@@ -90,6 +90,8 @@ pub struct RaftDriver {
     replication_failing_since_ms: Option<MonotonicMs>,
     is_flush_needed: bool,
     next_retention_ms: MonotonicMs,
+    /// When the driver last looked whether a full disk needs the log shortened, and the latest snapshot then.
+    last_room_check: (MonotonicMs, Option<OffsetAndEpoch>),
     shutdown_deadline_ms: Option<MonotonicMs>,
 }
 
@@ -150,6 +152,7 @@ impl RaftDriver {
             // A process that was killed may have left records that are not synced.
             is_flush_needed: true,
             next_retention_ms,
+            last_room_check: (MonotonicMs::START, None),
             shutdown_deadline_ms: None,
         };
         Ok((RaftClient::new(shared), driver))
@@ -206,6 +209,7 @@ impl RaftDriver {
             .advance(&self.shared.log, self.node.high_watermark)?;
         let now = self.node.now;
         self.apply_retention(now)?;
+        self.shorten_log_on_full_disk(now)?;
         let has_work_left = is_listener_behind || handled == COMMANDS_PER_TURN;
         if has_work_left {
             return Ok(Some(now.monotonic_ms));

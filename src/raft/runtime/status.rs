@@ -24,6 +24,8 @@ pub(super) struct QuorumStatus {
     pub(crate) contact: QuorumContact,
     /// While there is no contact: since when, on the monotonic clock. `update` sets it.
     pub(crate) contact_lost_ms: Option<MonotonicMs>,
+    /// How often `update` has found the node caught up.
+    pub(crate) caught_up_turns: u64,
     pub(crate) leader: LeaderAndEpoch,
     /// The leader as responses name it, even if it has resigned.
     pub(crate) named_leader: CurrentLeader,
@@ -63,6 +65,7 @@ impl QuorumStatus {
                 _ => QuorumContact::None,
             },
             contact_lost_ms: None,
+            caught_up_turns: 0,
             leader: node.leader_and_epoch(),
             named_leader: node.current_leader(),
             high_watermark: node.high_watermark,
@@ -88,7 +91,9 @@ impl QuorumStatus {
     /// Replaces this status with the node's current one, but keeps the time at which the contact was lost.
     pub(super) fn update(&mut self, node: &RaftNode) {
         let lost_ms = self.contact_lost_ms.unwrap_or(node.now.monotonic_ms);
+        let turns = self.caught_up_turns;
         *self = Self::of(node);
+        self.caught_up_turns = turns + u64::from(self.contact == QuorumContact::CaughtUp);
         self.contact_lost_ms = (self.contact == QuorumContact::None).then_some(lost_ms);
     }
 

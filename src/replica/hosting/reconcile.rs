@@ -22,7 +22,8 @@ use crate::{Partition, ReplicaManager};
 use kavka_io::threads;
 use kavka_log::{LogConfig, LogError, TopicPartition, UnifiedLog};
 use kavka_metadata::{
-    ConfigResourceType, MetadataDelta, MetadataImage, MetadataPublisher, PartitionRegistration,
+    ConfigResourceType, LocalReplicaChanges, MetadataDelta, MetadataImage, MetadataPublisher,
+    PartitionRegistration,
 };
 use kavka_telemetry::{debug, error, info};
 
@@ -32,6 +33,15 @@ const STALL_PATIENCE: Duration = Duration::from_secs(1);
 impl MetadataPublisher for ReplicaManager {
     fn name(&self) -> &'static str {
         "ReplicaManager"
+    }
+
+    fn on_hearsay(&self, outdated: &LocalReplicaChanges) {
+        let hosted = outdated.followers.iter().filter_map(|info| {
+            let partition = self.partition_by_key((info.topic_id, info.partition))?;
+            partition.state().note_later_epoch(info.registration.leader_epoch);
+            Some(partition.topic_partition().clone())
+        });
+        self.reconcile(hosted.collect());
     }
 
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {

@@ -64,6 +64,8 @@ pub struct PartitionState {
     registration: Arc<PartitionRegistration>,
     isr: Vec<i32>,
     partition_epoch: i32,
+    /// The highest leader epoch of which other brokers have told. No role of an earlier epoch is valid.
+    heard_epoch: i32,
     pending: Option<IsrProposal>,
     leadership: Option<Leadership>,
     /// The leader epochs of the last leadership that ended, and the high watermark at its end.
@@ -86,6 +88,7 @@ impl PartitionState {
             registration: Arc::new(registration),
             isr: Vec::new(),
             partition_epoch: -1,
+            heard_epoch: -1,
             pending: None,
             leadership: None,
             previous_leadership: None,
@@ -121,6 +124,14 @@ impl PartitionState {
 
     pub fn is_newer_than(&self, registration: &PartitionRegistration) -> bool {
         self.partition_epoch > registration.partition_epoch
+    }
+
+    pub(crate) fn note_later_epoch(&mut self, leader_epoch: i32) {
+        self.heard_epoch = self.heard_epoch.max(leader_epoch);
+    }
+
+    pub(crate) fn is_epoch_over(&self, leader_epoch: i32) -> bool {
+        leader_epoch < self.heard_epoch
     }
 
     fn adopt(&mut self, registration: &Arc<PartitionRegistration>) {

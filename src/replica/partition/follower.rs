@@ -168,6 +168,14 @@ impl Partition {
                 if has_risen {
                     self.waiters.on_high_watermark(self.log.load().high_watermark());
                 }
+                // The leader has no committed record left, and this log's own have expired. Emptying it makes
+                // room for the few records that keep the leader from deleting its segment.
+                if high_watermark <= log_start_offset
+                    && log.holds_full_disk_in_vain()
+                    && !self.state().isr().contains(&self.context.node_id)
+                {
+                    log.truncate_fully_and_start_at(log.log_start_offset(), None)?;
+                }
                 return Ok(appended?);
             }
             LogChange::Start if has_tail_without_epoch(log) => {

@@ -262,6 +262,10 @@ impl Partition {
         // A new leader writes its epoch to disk. The partition is listed before that, so that the periodic
         // check notices if the write hangs.
         self.list_for_check();
+        if self.stopped.get().is_none() && self.state().is_epoch_over(registration.leader_epoch) {
+            self.give_way();
+            return Ok(());
+        }
         if self.stopped.get().is_some() || self.state().is_newer_than(registration) {
             return Ok(());
         }
@@ -369,6 +373,22 @@ impl Partition {
         }
     }
 
+    /// Gives up the role, because other brokers know of a later leader epoch. The metadata of that epoch
+    /// brings the next role. The caller holds `role` exclusively.
+    fn give_way(&self) {
+        if self.is_leader() {
+            self.refuse_uncommitted_batches();
+        }
+        self.state().resign(self.log().high_watermark());
+        self.log().set_follower(true);
+        *self.awaited_leadership.lock() = None;
+        self.context.fetchers.remove(self.id.key());
+        self.listeners.lock().reported_high_watermark = -1;
+        self.for_each_listener(|listener| listener.on_become_follower(self.topic_partition()));
+        self.confirmation_changed.notify_waiters();
+        self.waiters.on_state_change();
+    }
+
     /// True once the partition has left this broker. Its files may still exist.
     pub(crate) fn is_deleted(&self) -> bool {
         self.stopped.get() == Some(&StopReason::Deleted)
@@ -432,6 +452,9 @@ impl Partition {
         needs_leader: bool,
     ) -> Result<MutexGuard<'_, PartitionState>, ReplicaError> {
         let state = self.state();
+        if state.is_epoch_over(state.leader_epoch()) {
+            return Err(self.not_leader());
+        }
         state.check_leader_epoch(epoch)?;
         // A future leader that waits for remote storage serves no request, not even as a follower. It would
         // call the offsets that only the store has out of range.

@@ -22,6 +22,7 @@
 mod bucket;
 mod clocks_test;
 mod faults;
+mod full_disks_test;
 mod holes;
 mod invariants;
 mod levels;
@@ -32,6 +33,7 @@ mod metadata_moves_test;
 mod mirror;
 mod process;
 mod registry;
+mod replaced_brokers_test;
 mod rolls_test;
 mod scenarios_test;
 mod setup;

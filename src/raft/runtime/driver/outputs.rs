@@ -1,7 +1,8 @@
 //! Executes the state machine's outputs on the disk, in order.
 //!
 //! After a disk error nothing is written or committed any more, because a failed fsync may have lost pages
-//! that a later one would report as saved. A full disk is not such an error:
+//! that a later one would report as saved. A full disk is not such an error. Writes then use the directory's
+//! reserve, and the log is kept short so that this lasts. If the reserve is used up all the same:
 //!
 //! | what finds no room | what the driver does |
 //! | --- | --- |
@@ -30,6 +31,7 @@ use crate::machine::rpc::SnapshotSlice;
 use kavka_telemetry::{error, info, warn};
 
 const NO_SPACE_RETRY_MS: i64 = 200;
+const ROOM_CHECK_INTERVAL_MS: i64 = 1000;
 /// If a full disk keeps a sole voter from electing itself for this long after its start, raft ends with an
 /// error, because the node can serve nothing.
 const SOLE_VOTER_BLOCKED_MAX_MS: i64 = 3000;
@@ -74,7 +76,8 @@ impl RaftDriver {
     }
 
     fn execute_or_block(&mut self, output: Output) -> Result<(), RaftError> {
-        let error = match self.execute_using_reserve(&output) {
+        let log = Arc::clone(&self.shared.log);
+        let error = match log.with_reserve(|| self.execute(output.clone())) {
             Err(error) if error.is_no_space() => error,
             result => return result,
         };
@@ -91,17 +94,18 @@ impl RaftDriver {
         Ok(())
     }
 
-    /// On a full disk, this deletes the reserve file, which holds space back for this log, and tries again.
-    fn execute_using_reserve(&mut self, output: &Output) -> Result<(), RaftError> {
-        loop {
-            let result = self.execute(output.clone());
-            if !result.as_ref().is_err_and(RaftError::is_no_space) {
-                return result;
-            }
-            let has_made_room = self.shared.log.give_up_reserve();
-            if !has_made_room {
-                return result;
-            }
+    /// The log is cut at a snapshot that is at least one interval old. By then the other nodes and the
+    /// listeners have the records below it, and need not load the snapshot.
+    pub(super) fn shorten_log_on_full_disk(&mut self, now: Now) -> Result<(), RaftError> {
+        let (log, (checked_ms, snapshot)) = (&self.shared.log, self.last_room_check);
+        if now.monotonic_ms - checked_ms < ROOM_CHECK_INTERVAL_MS {
+            return Ok(());
+        }
+        self.last_room_check = (now.monotonic_ms, log.latest_snapshot_id());
+        let snapshot = snapshot.filter(|_| log.room_while_short(self.node.is_voter()).is_some());
+        match snapshot.map(|id| log.shorten_to(id, now.wall_ms)) {
+            Some(Err(error)) if !error.is_no_space() => Err(error),
+            _ => Ok(()),
         }
     }
 
@@ -257,8 +261,11 @@ impl RaftDriver {
         }
         let mut download = match self.download.take() {
             Some(download) => download,
-            None => PartialSnapshot::create(Arc::clone(log.disk()), log.dir(), id, DOWNLOAD_WRITER_ID)?,
+            None => log.with_reserve(|| {
+                PartialSnapshot::create(Arc::clone(log.disk()), log.dir(), id, DOWNLOAD_WRITER_ID)
+            })?,
         };
+        download.use_reserve_of(log);
         download.write(&slice.bytes)?;
         if slice.end() < slice.size {
             self.download = Some(download);
