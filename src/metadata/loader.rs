@@ -372,6 +372,10 @@ impl LoaderWorker {
     }
 
     fn load_commit(&mut self, batches: &[CommittedBatch]) {
+        // The image lacks what could not be loaded, and the node takes a moment to end.
+        if self.has_failed {
+            return;
+        }
         let mut ready = Vec::new();
         let mut faults = Vec::new();
         for batch in batches {

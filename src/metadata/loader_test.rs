@@ -276,6 +276,24 @@ fn loaded_snapshot_is_published_and_the_log_goes_on() {
 }
 
 #[test]
+fn records_behind_an_unreadable_snapshot_are_not_published() {
+    let mut fixture = fixture(usize::MAX);
+    fixture.install(&["only"]);
+    fixture.raft.high_watermark.store(10, Ordering::SeqCst);
+    let snapshot = |offset, batch| {
+        SnapshotContents::new(OffsetAndEpoch::new(offset, 2), 500, Box::new([batch].into_iter()))
+    };
+    let sound = |offset| snapshot(offset, Ok(batch(1, vec![metadata_version()])));
+    fixture.listener.handle_load_snapshot(sound(10));
+    fixture.log.wait_for(2);
+    let unreadable = snapshot(20, Err(RaftError::ShutDown));
+    fixture.listener.handle_load_snapshot(unreadable);
+    fixture.commit(20, vec![no_op()]);
+    fixture.listener.handle_load_snapshot(sound(30));
+    assert_eq!(fixture.log.wait_for(3)[2], "only 9->29");
+}
+
+#[test]
 fn enough_bytes_make_a_snapshot_at_the_end_of_the_image() {
     let mut fixture = fixture(250);
     fixture.install(&["only"]);

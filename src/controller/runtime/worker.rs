@@ -232,6 +232,8 @@ impl ControllerWorker {
     /// Handles one event and returns the monotonic time at which a [`ControllerEvent::Tick`] is due.
     pub fn turn(&mut self, event: ControllerEvent) -> Option<MonotonicMs> {
         match event {
+            // The state lacks what could not be loaded, and the node takes a moment to end.
+            ControllerEvent::Commit(_) if self.has_failed => {}
             ControllerEvent::Commit(batches) => self.handle_commit(&batches),
             ControllerEvent::Snapshot(snapshot) => self.load_snapshot(snapshot),
             ControllerEvent::LeaderChange(leader) => self.change_leader(leader),
