@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use super::{NodeEnvironment, ServerError, millis};
 use kavka_config::KafkaConfig;
 use kavka_log::meta_properties::{self, LogDirIdentities};
-use kavka_log::{LogDirFailureListener, LogManager, LogManagerConfig};
+use kavka_log::{LogDirFailureListener, LogError, LogManager, LogManagerConfig};
 use kavka_metadata::BrokerLifecycleManager;
 use kavka_replica::ReplicaManager;
 use kavka_telemetry::error;
@@ -58,7 +58,15 @@ impl Storage {
             }),
             ..LogManagerConfig::new(config.log_dirs.clone())
         };
-        let logs = Arc::new(LogManager::open(settings, disk.clone(), node.clock.clone())?);
+        let opened = LogManager::open(settings, disk.clone(), node.clock.clone());
+        if let (Err(LogError::NoLogDirectory), Some((dir, reason))) = (&opened, identities.failed.first()) {
+            return Err(ServerError::Fatal(format!(
+                "no log directory is available. Repair {}, or empty and format it if other brokers have its \
+                 records: {reason}",
+                dir.display()
+            )));
+        }
+        let logs = Arc::new(opened?);
         logs.set_cordoned_log_dirs(config.cordoned_log_dirs());
         logs.set_min_free_bytes(config.kavka_log_min_free_bytes.unsigned_abs());
         Ok(Self {
