@@ -234,7 +234,11 @@ impl LogSegment {
         // An index holds an offset as its distance from the base offset, in an i32.
         let first_unindexable = self.base_offset.saturating_add(1 << 31);
         Ok(CheckingScanner {
-            scanner: BatchScanner::new(self.file()?, position..extent.end_position, read_bytes),
+            scanner: BatchScanner::new(
+                self.file_to_read_at(position)?,
+                position..extent.end_position,
+                read_bytes,
+            ),
             offsets: self.base_offset..extent.end_offset.min(first_unindexable),
             epochs: extent.epochs,
             was_epoch_odd: false,

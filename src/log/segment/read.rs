@@ -5,13 +5,15 @@
 
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::LogSegment;
 use super::batch_scanner::{BatchScanner, HEADER_READ_BYTES, PlacedBatch, ScanError, unless_damaged};
 use super::offset_index::OffsetPosition;
 use crate::FetchDataInfo;
-use kavka_io::disk::{FileSlice, TruncationGuard};
+use kavka_io::disk::{DiskFile, FileSlice, TruncationGuard};
+use kavka_io::no_wait;
 use kavka_record::{BatchHeader, RECORD_BATCH_OVERHEAD};
 
 /// Where the first batch of the last append lies, packed into one atomic. The upper 32 bits hold its offset
@@ -51,8 +53,20 @@ impl LastAppend {
 }
 
 impl LogSegment {
+    /// The file, for a read at `position`. If that read is going to load pages from the disk, the trust ends
+    /// now, because the next fetch would find them cached.
+    pub(super) fn file_to_read_at(&self, position: u64) -> io::Result<Arc<dyn DiskFile>> {
+        let file = self.file()?;
+        let could_mislead = !no_wait::is_attempting() && !self.state.lock().trusted.is_empty();
+        if could_mislead && !file.is_cached_at(position) {
+            self.end_trust();
+        }
+        Ok(file)
+    }
+
     pub fn scan_from(&self, position: u64, read_bytes: usize) -> io::Result<BatchScanner> {
-        Ok(BatchScanner::new(self.file()?, position..self.size(), read_bytes))
+        let file = self.file_to_read_at(position)?;
+        Ok(BatchScanner::new(file, position..self.size(), read_bytes))
     }
 
     /// Starts a walk at the last indexed batch at or before `offset`.
@@ -68,7 +82,10 @@ impl LogSegment {
 
     /// Starts a walk at an index entry, or at the start of `bytes` if the entry lies before that or is wrong.
     fn scan_from_entry(&self, entry: Option<OffsetPosition>, bytes: Range<u64>) -> io::Result<BatchScanner> {
-        let (file, end) = (self.file()?, self.size().min(bytes.end));
+        let start = entry
+            .map_or(0, |entry| u64::from(entry.position))
+            .max(bytes.start);
+        let (file, end) = (self.file_to_read_at(start)?, self.size().min(bytes.end));
         if let Some(entry) = entry.filter(|entry| u64::from(entry.position) > bytes.start) {
             let mut scanner = BatchScanner::new(file.clone(), entry.position.into()..end, HEADER_READ_BYTES);
             let batch = unless_damaged(scanner.peek())?.flatten();
@@ -86,7 +103,8 @@ impl LogSegment {
     /// offset, and so finds out what is wrong.
     fn batch_holding(&self, offset: i64, position: u64) -> Option<PlacedBatch> {
         let mut bytes = [0; RECORD_BATCH_OVERHEAD];
-        let read = self.file().ok()?.read_at(&mut bytes, position).ok()?;
+        let file = self.file_to_read_at(position).ok()?;
+        let read = file.read_at(&mut bytes, position).ok()?;
         let header = BatchHeader::parse(&bytes[..read]).ok()?;
         let batch = PlacedBatch { header, position };
         let holds_offset = (header.base_offset..=header.last_offset()).contains(&offset);

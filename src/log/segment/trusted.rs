@@ -27,6 +27,10 @@ pub(crate) struct Stretch {
 pub(super) struct TrustedStretches(Vec<(Stretch, MonotonicMs)>);
 
 impl TrustedStretches {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub fn add(&mut self, new: Stretch, now_ms: MonotonicMs) {
         let mut growing = self
             .0

@@ -86,6 +86,16 @@ impl Node {
 }
 
 #[test]
+fn pages_that_another_read_has_loaded_are_not_trusted() {
+    let node = Node::new(20, false);
+    let last_byte = node.batch_bytes() - 1;
+    let flip = |bytes: &mut Vec<u8>| bytes[last_byte] ^= 1;
+    node.disk.corrupt(Path::new(FILE), flip).unwrap();
+    node.log.active_segment().translate_offset(4).unwrap();
+    node.assert_only_fails_at(0..2, 0, 1, "after a walk over the headers");
+}
+
+#[test]
 fn no_flipped_bit_reaches_a_reader_wherever_it_begins() {
     // All bits of the offset, the length, the epoch and the magic, and some of those under the checksum.
     let bits = (0..17 * 8).chain((17 * 8..90 * 8).step_by(37));
