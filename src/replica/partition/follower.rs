@@ -190,8 +190,11 @@ impl Partition {
                 leader_start,
                 leader_end,
             } => {
-                if leader_end < end_offset {
-                    self.truncate(following, log, leader_end)?;
+                // No leader has had an epoch above the present one. Only damage gives a batch such an epoch.
+                let of_real_epochs = log.end_offset_for_epoch(update.leader_epoch);
+                let kept_end = of_real_epochs.map_or(leader_end, |(_, end)| end.min(leader_end));
+                if kept_end < end_offset {
+                    self.truncate(following, log, kept_end)?;
                 } else if leader_start > end_offset && !self.asks_to_skip_tiered() {
                     log.truncate_fully_and_start_at(leader_start, None)?;
                     self.fruitless_joins.store(0, Ordering::Relaxed);

@@ -510,3 +510,20 @@ fn new_start_of_the_log_forgets_the_fruitless_joins() {
     assert_eq!(brokers.log(2).log_end_offset(), 5);
     assert_eq!(partition.fruitless_joins.load(Ordering::Relaxed), 0);
 }
+
+#[test]
+fn batch_with_a_later_epoch_than_the_leaders_is_cut_off() {
+    let brokers = Brokers::with_isr(&[1, 2, 3]);
+    let (partition, log) = (brokers.partition(2), brokers.log(2));
+    let (epoch, flipped) = (partition.leader_epoch(), partition.leader_epoch() + 4);
+    log.append_as_follower(&batch_at(0, epoch), flipped).unwrap();
+    log.append_as_follower(&batch_at(1, flipped), flipped).unwrap();
+    let mut update = append(&brokers, epoch, 2, Bytes::new());
+    update.last_fetched_epoch = Some(flipped);
+    update.change = LogChange::OutOfRange {
+        leader_start: 0,
+        leader_end: 9,
+    };
+    partition.apply_update(&update).unwrap();
+    assert_eq!(log.log_end_offset(), 1);
+}
