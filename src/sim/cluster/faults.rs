@@ -436,7 +436,8 @@ impl Injector<'_> {
         let log = invariants.partitions[&name].log(id);
         drop(invariants);
         if let Some(log) = log.filter(|_| *name.topic == *PLAIN.name) {
-            let flushed_end = log_files::checkpointed_recovery_point(&self.world.machines[&id].disk, &log);
+            let disk = &self.world.machines[&id].disk;
+            let flushed_end = log_files::checkpointed_recovery_point(disk, log.parent_path(), &name);
             let is_tiered = self.world.setup.tiers.is_some();
             self.flip_bit(
                 id,

@@ -9,7 +9,7 @@ use super::setup::DATA_DIRS;
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::SimDisk;
 use kavka_log::checkpoint::parse_partition_metadata;
-use kavka_log::{Folder, FolderKind, TopicPartition, UnifiedLog};
+use kavka_log::{Folder, FolderKind, TopicPartition};
 use kavka_record::{BatchHeader, Batches, crc_is_valid};
 
 pub struct SegmentFile {
@@ -111,17 +111,43 @@ pub fn segments_in(disk: &SimDisk, folder: &Path) -> Vec<SegmentFile> {
     names.into_iter().filter_map(segment).collect()
 }
 
+/// False if a segment in this folder cannot be read to its end.
+pub fn has_only_whole_batches(disk: &SimDisk, folder: &Path) -> bool {
+    let paths = disk
+        .list(folder)
+        .unwrap_or_default()
+        .into_iter()
+        .map(|(name, _)| folder.join(name));
+    let segments = paths.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
+    let size: u64 = segments.map(|path| disk.file_len(&path).unwrap()).sum();
+    let batches = batches_of(segments_in(disk, folder));
+    size == batches.iter().map(|batch| batch.bytes.len() as u64).sum::<u64>()
+}
+
 pub fn batches_of(segments: Vec<SegmentFile>) -> Vec<StoredBatch> {
     segments.into_iter().flat_map(|segment| segment.batches).collect()
 }
 
+/// The segments of the first log directory that a start after a crash would recover.
+pub fn segments_above_recovery_points(disk: &SimDisk) -> Vec<PathBuf> {
+    let (dir, mut paths) = (Path::new(DATA_DIRS[0]), Vec::new());
+    for folder in folders_in(disk, DATA_DIRS[0]) {
+        let flushed_end = checkpointed_recovery_point(disk, dir, &folder.topic_partition);
+        let mut segments = segments_in(disk, &dir.join(folder.name));
+        segments.retain(|it| {
+            it.batches
+                .iter()
+                .any(|batch| batch.header.next_offset() > flushed_end)
+        });
+        paths.extend(segments.into_iter().map(|segment| segment.path));
+    }
+    paths
+}
+
 /// It is 0 if the checkpoint does not name the log.
-pub fn checkpointed_recovery_point(disk: &SimDisk, log: &UnifiedLog) -> i64 {
-    let bytes = disk.read(&log.parent_dir().join("recovery-point-offset-checkpoint"));
-    let (text, name) = (
-        String::from_utf8(bytes.unwrap_or_default()).unwrap(),
-        log.topic_partition(),
-    );
+pub fn checkpointed_recovery_point(disk: &SimDisk, dir: &Path, name: &TopicPartition) -> i64 {
+    let bytes = disk.read(&dir.join("recovery-point-offset-checkpoint"));
+    let text = String::from_utf8(bytes.unwrap_or_default()).unwrap();
     let start = format!("{} {} ", name.topic, name.partition);
     let offset = text.lines().find_map(|line| line.strip_prefix(&start));
     offset.map_or(0, |offset| offset.parse().unwrap())

@@ -36,6 +36,8 @@ pub struct Machine {
     pub ended_ms: i64,
     /// True if the node has a reason to end with an error, such as a full disk.
     pub may_fail: bool,
+    /// The errors with which its nodes have ended.
+    pub failures: Vec<String>,
     /// The log directories that fail, each with true if it can still be read. They fail only while the node
     /// runs, so that the invariants can still read them.
     pub broken_dirs: BTreeMap<PathBuf, bool>,
@@ -86,6 +88,7 @@ impl Machine {
             starts_at_ms: 0,
             ended_ms: 0,
             may_fail: false,
+            failures: Vec::new(),
             broken_dirs: BTreeMap::new(),
             slowness: Default::default(),
         }

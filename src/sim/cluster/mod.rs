@@ -8,6 +8,7 @@
 //! levels       raises the feature levels in the runs that begin at old ones
 //! workloads/   the clients, each with its own topics and verdict, and an operator
 //! invariants/  judges every partition after every step of a node
+//! one_fault/   runs of their own, in which one disk or clock of one node is wrong, and no loss is excused
 //! registry/    runs of their own, with instances of the schema registry as the clients
 //! mirror/      runs of their own, with several clusters and `kavka mirror` or a backup between them
 //! ```
@@ -31,6 +32,7 @@ mod log_files;
 mod machine;
 mod metadata_moves_test;
 mod mirror;
+mod one_fault;
 mod process;
 mod registry;
 mod replaced_brokers_test;

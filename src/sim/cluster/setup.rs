@@ -22,6 +22,8 @@ pub const DATA_DIR: &str = "/data";
 pub const DATA_DIRS: [&str; 3] = [DATA_DIR, "/data-2", "/data-3"];
 pub const METADATA_DIR: &str = "/metadata";
 pub const BROKER_PORT: u16 = 1;
+/// As the value of an override, this gives the setting its default.
+pub const DEFAULT: &str = "(default)";
 const CONTROLLER_PORT: u16 = 2;
 const CLUSTER_ID: &str = "c2ltdWxhdGVkLWNsdXN0ZQ";
 /// The `metadata.version` of Apache Kafka 3.9, which has neither ELR nor the new transaction protocol. It is
@@ -310,6 +312,7 @@ impl Setup {
         if self.syncs_appends {
             set("log.flush.interval.messages", "1");
         }
+        properties.retain(|_, value| value != DEFAULT);
         KafkaConfig::from_properties(properties).unwrap()
     }
 

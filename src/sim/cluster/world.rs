@@ -189,6 +189,7 @@ impl World {
             Some(Err(error)) => {
                 assert!(machine.may_fail, "node {id} ends by itself: {error}");
                 note(format_args!("node {id} ends by itself: {error}"));
+                machine.failures.push(error.to_string());
                 machine.starts_at_ms = machine.starts_at_ms.max(now_ms() + RESTART_AFTER_FAILURE_MS);
             }
             None => {

@@ -17,7 +17,7 @@ pub(super) fn disorder(world: &World) -> Option<String> {
         let disk = &world.machines[id].disk;
         for dir in world.setup.log_dirs() {
             let bytes = disk.read(&Path::new(dir).join(META_PROPERTIES_NAME)).unwrap();
-            let properties = MetaProperties::parse(str::from_utf8(&bytes).unwrap()).unwrap();
+            let properties = MetaProperties::parse(&String::from_utf8_lossy(&bytes)).unwrap();
             let has_metadata_log = world.machines[id].config.metadata_log_dir == Path::new(dir);
             let mut folders = log_files::folders_in(disk, dir);
             folders.retain(|folder| !(has_metadata_log && folder.name == CLUSTER_METADATA_DIR_NAME));

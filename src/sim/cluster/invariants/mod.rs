@@ -51,7 +51,9 @@ pub struct Invariants {
     processes: BTreeMap<i32, SeenProcess>,
     has_unclean_elections: bool,
     bucket: SimBucket,
-    forgotten_topics: Vec<&'static str>,
+    forgotten_topics: Vec<String>,
+    /// The run has a single fault. So no client may get damaged bytes, and no clock excuses a deletion.
+    pub has_one_fault: bool,
 }
 
 /// A change in any of these has the log checked at once.
@@ -91,6 +93,8 @@ pub struct PartitionInvariants {
     pub deleted_below: i64,
     /// The brokers in whose log a bit was flipped.
     pub damaged: BTreeSet<i32>,
+    /// The broker whose disk may lie anywhere, and the disks of the others.
+    distrusted: Option<(i32, Vec<SimDisk>)>,
     /// The brokers whose replica was last seen to withdraw.
     withdrawing: BTreeSet<i32>,
     /// The size that the log of each broker was last seen to have.
@@ -120,6 +124,7 @@ impl Invariants {
             has_unclean_elections: setup.has_unclean_elections,
             bucket,
             forgotten_topics: Vec::new(),
+            has_one_fault: false,
         }
     }
 
@@ -128,9 +133,26 @@ impl Invariants {
     }
 
     /// The records of this topic are not judged, because it is about to be deleted or stays empty.
-    pub fn forget_topic(&mut self, topic: &'static str) {
+    pub fn forget_topic(&mut self, topic: &str) {
         self.partitions.retain(|name, _| *name.topic != *topic);
-        self.forgotten_topics.push(topic);
+        self.forgotten_topics.push(topic.to_owned());
+    }
+
+    pub fn forget_all_topics(&mut self) {
+        for name in Vec::from_iter(self.partitions.keys().cloned()) {
+            self.forget_topic(&name.topic);
+        }
+    }
+
+    /// From now on, the records of this broker are read only by its clients. A read by the invariants would
+    /// find the damage in their place. Its offsets and epochs are still judged.
+    pub fn distrust_disk(&mut self, id: i32, machines: &BTreeMap<i32, Machine>) {
+        let others = machines.values().filter(|machine| machine.host != id);
+        let disks = Vec::from_iter(others.map(|machine| machine.disk.clone()));
+        for partition in self.partitions.values_mut() {
+            partition.damaged.insert(id);
+            partition.distrusted = Some((id, disks.clone()));
+        }
     }
 
     /// True if a partition of this topic has lost committed records, which the invariants have allowed.
@@ -151,7 +173,10 @@ impl Invariants {
         let Some(node) = &machines[&id].node else { return };
         let Some(services) = node.services() else { return };
         let mut seen = self.processes.remove(&id).unwrap_or_default();
-        let ahead_ms = machines[&id].wall_offset_ms.load(Ordering::Relaxed).max(0);
+        let ahead_ms = match self.has_one_fault {
+            true => 0,
+            false => machines[&id].wall_offset_ms.load(Ordering::Relaxed).max(0),
+        };
         let turn = Turn {
             id,
             known_offset: seen.broker_metadata_offset,
@@ -172,22 +197,24 @@ impl Invariants {
         // These checks call the node's own code. `inspect` runs them inside the node's runtime, so that this
         // code sees the node's clock.
         node.process.inspect(|| {
-            self.observe_lost_replicas(&machines[&id].disk, services, &seen);
+            self.observe_lost_replicas(&machines[&id], services, &seen);
             self.observe_logs(turn, services, &mut seen, machines);
         });
         self.processes.insert(id, seen);
     }
 
     /// In one turn a leader can commit records and lose its replica, to a reassignment or a failing disk.
-    fn observe_lost_replicas(&mut self, disk: &SimDisk, services: &Broker, seen: &SeenProcess) {
-        let manager = &services.replica_manager;
+    fn observe_lost_replicas(&mut self, machine: &Machine, services: &Broker, seen: &SeenProcess) {
+        let (manager, disk) = (&services.replica_manager, &machine.disk);
         for (log, before) in &seen.logs {
             if log.high_watermark() > before.high_watermark
                 && let Some(partition) = self.partitions.get_mut(log.topic_partition())
                 && log.topic_id().is_none_or(|id| id == partition.topic_id)
             {
-                // The log of an offline directory cannot be read, so its batches are taken from the disk.
-                if !manager.log_manager().is_log_dir_online(&log.parent_dir()) {
+                if let Some(batches) = partition.read_from_sound_disks(machine.host, log) {
+                    partition.observe_lost_replica(log, batches);
+                } else if !manager.log_manager().is_log_dir_online(&log.parent_dir()) {
+                    // The log of an offline directory cannot be read, so its batches are taken from the disk.
                     let batches = log_files::batches_of(log_files::segments_in(disk, &log.dir()));
                     partition.observe_lost_replica(log, batches);
                 } else if manager.get_partition(&partition.name).is_err() {
@@ -356,6 +383,7 @@ impl PartitionInvariants {
             leader_epoch: -1,
             deleted_below: 0,
             damaged: BTreeSet::new(),
+            distrusted: None,
             withdrawing: BTreeSet::new(),
             sizes: BTreeMap::new(),
             disks: Default::default(),
@@ -439,7 +467,8 @@ impl PartitionInvariants {
         let may_commit = !self.committed.has_lost || is_newest_leader;
         if may_commit && high_watermark > self.committed.end_offset {
             let offsets = self.committed.end_offset..high_watermark;
-            let mut batches = self.read_both_tiers(&log, offsets.start);
+            let from_others = self.read_from_sound_disks(id, &log);
+            let mut batches = from_others.unwrap_or_else(|| self.read_both_tiers(&log, offsets.start));
             let seen = self
                 .replicas
                 .get(&id)
@@ -497,6 +526,29 @@ impl PartitionInvariants {
                 self.committed.check_readable(id, &batch);
             }
         }
+    }
+
+    /// If this broker's disk is distrusted, this returns the batches that it has newly committed, as another
+    /// replica has them.
+    fn read_from_sound_disks(&self, id: i32, log: &UnifiedLog) -> Option<Vec<StoredBatch>> {
+        let (_, disks) = self.distrusted.as_ref().filter(|(liar, _)| *liar == id)?;
+        let offsets = self.committed.end_offset..log.high_watermark();
+        if offsets.is_empty() {
+            return Some(Vec::new());
+        }
+        let found = disks.iter().find_map(|disk| {
+            let mut batches = log_files::batches_of(self.segments_on(disk));
+            batches.retain(|batch| offsets.contains(&batch.header.base_offset));
+            let last = &batches.last()?.header;
+            let has_epoch = log.epoch_for_offset(last.base_offset) == Some(last.partition_leader_epoch);
+            (last.next_offset() == offsets.end && has_epoch).then_some(batches)
+        });
+        let name = &self.name;
+        assert!(
+            found.is_some(),
+            "broker {id} commits {offsets:?} of {name}, which no other replica has"
+        );
+        found
     }
 
     fn read_both_tiers(&self, log: &UnifiedLog, from: i64) -> Vec<StoredBatch> {

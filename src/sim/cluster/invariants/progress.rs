@@ -42,6 +42,31 @@ pub fn await_equal_replicas(world: &mut World) {
     }
 }
 
+/// Describes a replica of this broker whose files differ from the committed batches, or lack one.
+pub fn unsound_segment(world: &World, id: i32) -> Option<String> {
+    let (invariants, disk) = (world.invariants.borrow(), &world.machines[&id].disk);
+    invariants.partitions.iter().find_map(|(name, partition)| {
+        let Some(log) = partition.log(id) else {
+            return Some(format!("{name} is not loaded"));
+        };
+        let (committed, start) = (&partition.committed, log.log_start_offset());
+        if partition.configs.was_compacted && !log_files::has_only_whole_batches(disk, &log.dir()) {
+            return Some(format!("{name} has bytes that are no batch"));
+        }
+        let mut batches = log_files::batches_of(partition.segments_on(disk));
+        batches.retain(|batch| (start..committed.end_offset).contains(&batch.header.last_offset()));
+        let wrong = batches
+            .iter()
+            .find(|batch| !batch.is_intact() || !committed.contains(batch));
+        let mut expected = committed.batches.range(start..).map(|(_, it)| &it.batch);
+        let missing = expected.find(|batch| !partition.configs.was_compacted && !batches.contains(batch));
+        Some(format!(
+            "{name} is damaged at {}",
+            wrong.or(missing)?.header.base_offset
+        ))
+    })
+}
+
 /// Describes a trouble that a node still reports, if it is of a kind that must be over after the recovery.
 pub fn outdated_trouble(world: &World) -> Option<String> {
     reported_trouble(world, |kind| match kind {

@@ -93,7 +93,7 @@ pub fn committed_values(seen: &PartitionInvariants, offset: i64, count: usize) -
     values.take(count).collect()
 }
 
-async fn keep_searching(mut client: Client, activity: &Activity) {
+pub async fn keep_searching(mut client: Client, activity: &Activity) {
     while activity.goes_on() {
         pause(50..500).await;
         let (name, timestamp_ms) = (

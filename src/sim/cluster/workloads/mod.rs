@@ -6,17 +6,17 @@ pub mod admin;
 pub mod changing_tiers;
 pub mod changing_topic;
 pub mod client;
-mod cold_reads;
+pub mod cold_reads;
 mod fetch_sessions;
 mod group_lives;
-mod group_members;
+pub mod group_members;
 mod group_protocols;
 pub mod log_dirs;
 pub mod offsets;
 mod operator;
 pub mod producers;
 mod protected_topic;
-mod reading;
+pub mod reading;
 pub mod recreated_topic;
 mod share_groups;
 pub mod transactions;
@@ -152,14 +152,19 @@ impl Activities {
         });
     }
 
-    /// Demands one more success of each client, and then ends them.
-    pub fn finish(self, world: &mut World) {
+    /// Demands one more success of each client.
+    pub fn await_successes(&self, world: &mut World) {
         let before = Vec::from_iter(self.0.iter().map(|activity| activity.successes.get()));
         for (activity, before) in self.0.iter().zip(before) {
             world.run_until(&format!("{} succeeds", activity.name), |_| {
                 activity.successes.get() > before
             });
         }
+    }
+
+    /// Ends the clients, after one more success of each.
+    pub fn finish(self, world: &mut World) {
+        self.await_successes(world);
         self.0.iter().for_each(|activity| activity.must_end.set(true));
         for activity in &self.0 {
             world.run_until(&format!("{} has ended", activity.name), |_| {

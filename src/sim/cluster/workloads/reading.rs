@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use kavka_history::history::Isolation;
 
 use super::super::log_files::StoredBatch;
@@ -11,10 +12,15 @@ use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kavka_protocol::messages::fetch_response::PartitionData;
 use kavka_protocol::messages::{FetchRequest, FetchResponse};
-use kavka_record::records_of;
+use kavka_record::{Record, records_of};
 
 /// This stands for the value of a record that has none.
-const TOMBSTONE: u64 = u64::MAX;
+pub const TOMBSTONE: u64 = u64::MAX;
+
+pub fn value_of(record: &Record) -> u64 {
+    let parse = |value: &[u8]| str::from_utf8(value).unwrap().parse().unwrap();
+    record.value.as_deref().map_or(TOMBSTONE, parse)
+}
 
 pub struct Fetched {
     /// The offsets with their values.
@@ -46,7 +52,20 @@ impl Client {
         let error_of = |response: &FetchResponse| response.responses[0].partitions[0].error_code;
         // Version 12 is the last that names topics by their names.
         let response = self.send(partition, 12, request, error_of).await?;
-        Fetched::of(&response.responses[0].partitions[0], offset).ok_or_else(|| {
+        let data = &response.responses[0].partitions[0];
+        let (fetched, is_empty) = (
+            Fetched::of(data, offset),
+            data.records.as_ref().is_none_or(Bytes::is_empty),
+        );
+        // Most real clients check no checksum, and wait for ever if a response has no whole batch.
+        let is_sound = fetched
+            .as_ref()
+            .is_some_and(|it| is_empty || it.next_offset > offset);
+        assert!(
+            is_sound || !self.invariants.borrow().has_one_fault,
+            "a consumer of {partition} gets damaged bytes for offset {offset}"
+        );
+        fetched.ok_or_else(|| {
             // The next attempt then chooses its broker anew.
             self.forget_leaders();
             ErrorCode::CorruptMessage
@@ -78,11 +97,7 @@ impl Fetched {
             } else if !aborting.contains(&header.producer_id) {
                 let records = records_of(&batch.bytes).unwrap().map(Result::unwrap);
                 for record in records.filter(|record| record.offset >= offset) {
-                    let value = match &record.value {
-                        Some(value) => str::from_utf8(value).unwrap().parse().unwrap(),
-                        None => TOMBSTONE,
-                    };
-                    fetched.records.push((record.offset, value));
+                    fetched.records.push((record.offset, value_of(&record)));
                 }
             }
             fetched.next_offset = header.next_offset();
