@@ -186,8 +186,9 @@ impl Partition {
             self.context.node_id,
         );
         let has_dropped_out = || {
-            state.is_withdrawn(node_id)
-                || (self.context.config.has_follower_reads && !state.isr().contains(&node_id))
+            // A replica whose disk fills up while it is outside the ISR has nothing to withdraw from.
+            let may_stall = || self.context.config.has_follower_reads || self.log.load().is_directory_full();
+            state.is_withdrawn(node_id) || (!state.isr().contains(&node_id) && may_stall())
         };
         if !state.is_leader() && params.replica_id == FetchParams::ORDINARY_CONSUMER_ID && has_dropped_out() {
             return Err(self.not_leader());
