@@ -126,10 +126,12 @@ impl Storage {
 /// A directory stores its error before any caller sees it. So this knows the cause, whichever part of the
 /// node is the first to fail over it.
 pub(super) fn fatal_failure(config: &KafkaConfig, logs: &LogManager) -> Option<String> {
+    const REMEDY: &str = "Check the disk and start the node again. If the error returns and other nodes have \
+                          its data, replace the disk or empty the directory, and format it as a new disk";
     let dir = &config.metadata_log_dir;
     if let Some(error) = logs.failure_of(dir) {
         return Some(format!(
-            "the metadata log directory {} failed: {error}",
+            "the metadata log directory {} failed: {error}. {REMEDY}",
             dir.display()
         ));
     }
@@ -138,5 +140,6 @@ pub(super) fn fatal_failure(config: &KafkaConfig, logs: &LogManager) -> Option<S
     }
     let errors = config.log_dirs.iter().filter_map(|dir| logs.failure_of(dir));
     let errors: Vec<String> = errors.map(|error| error.to_string()).collect();
-    Some(format!("all log directories failed: {}", errors.join("; ")))
+    let errors = errors.join("; ");
+    Some(format!("all log directories failed: {errors}. {REMEDY}"))
 }
