@@ -17,6 +17,11 @@ pub trait Clock: Send + Sync + 'static {
     fn expiry_ms(&self) -> i64 {
         self.now_ms()
     }
+    /// Like `now_ms`, but no later than the time on which most nodes agree. It is for what kavka writes into
+    /// the topics of users, where a time in the future would hold up retention on all replicas.
+    fn agreed_ms(&self) -> i64 {
+        self.now_ms()
+    }
     /// Never goes back.
     fn monotonic_ms(&self) -> MonotonicMs;
 }

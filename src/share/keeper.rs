@@ -162,8 +162,10 @@ impl Keeper {
             return Ok(Window::load(stored.start_offset, &batches, &settings.rules));
         }
         // Without a stored start the group is new to this partition, and `share.auto.offset.reset` decides.
-        // A clock that is ahead must not make the group skip records.
-        let reset_to = settings.auto_offset_reset(self.service.parts.clock.expiry_ms());
+        // A clock that is ahead must not make the group skip records. While expiry is paused, it has no time.
+        let clock = &self.service.parts.clock;
+        let now_ms = Some(clock.expiry_ms()).filter(|ms| *ms > 0);
+        let reset_to = settings.auto_offset_reset(now_ms.unwrap_or_else(|| clock.agreed_ms()));
         let mut window = Window::starting_at(self.choose_start(reset_to, latest).await?);
         // The start is stored before any fetch is answered, or the next leader would choose a later one.
         if let Some(write) = window.begin_write() {

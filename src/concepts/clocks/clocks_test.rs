@@ -126,6 +126,8 @@ fn only_the_outvoted_node_pauses_even_if_it_leads() {
                 cluster.run(ms);
                 assert_eq!(cluster.expiries(), expiries);
                 assert_eq!(cluster.stamps(), clocks.map(|ms| ms.max(0)));
+                let marker_ms = cluster.clock(wrong as i32).agreed_ms();
+                assert!((0..=TOLERANCE_MS).contains(&(marker_ms - cluster.true_ms)));
             }
             let doubts = [wrong, (wrong + 1) % 3].map(|id| cluster.clock(id as i32).doubt());
             assert_eq!(doubts, [Some(ClockDoubt::Outvoted { ahead_ms }), None]);

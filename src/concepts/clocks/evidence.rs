@@ -251,11 +251,14 @@ impl ClockEvidence {
 
     /// Things expire by this time, or by the wall clock if that is earlier. With `None`, nothing does.
     pub fn expiry_origin_ms(&self) -> Option<i64> {
-        let agreed = self
-            .agreement
-            .map_or(i64::MAX, |it| it.latest_origin_ms + TOLERANCE_MS);
         let is_paused = self.waiting_since_ms.is_some() || self.is_outvoted();
-        (!is_paused).then_some(self.steady_origin_ms.min(agreed))
+        (!is_paused).then_some(self.steady_origin_ms.min(self.agreed_origin_ms()))
+    }
+
+    /// The latest time that the majority would not contradict.
+    pub fn agreed_origin_ms(&self) -> i64 {
+        self.agreement
+            .map_or(i64::MAX, |it| it.latest_origin_ms + TOLERANCE_MS)
     }
 
     fn is_outvoted(&self) -> bool {

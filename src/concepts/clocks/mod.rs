@@ -116,6 +116,15 @@ impl Clock for NodeClock {
         self.machine.monotonic_ms()
     }
 
+    fn agreed_ms(&self) -> i64 {
+        let latest_ms = self
+            .evidence
+            .lock()
+            .agreed_origin_ms()
+            .saturating_add(uptime_ms(self));
+        self.now_ms().min(latest_ms)
+    }
+
     fn expiry_ms(&self) -> i64 {
         let believed_ms = self.expiry_origin_ms.load(Relaxed) + uptime_ms(self);
         believed_ms.min(self.machine.now_ms()).max(0)

@@ -66,7 +66,7 @@ impl LocalMarkerWriter {
         }
         // With the nil topic id, the partition is looked up by its topic's name.
         let by_name = TopicIdPartition::new(uuid::Uuid::nil(), partition.topic.clone(), partition.partition);
-        let entries = vec![(by_name, marker_batch(end, self.clock.now_ms())?)];
+        let entries = vec![(by_name, marker_batch(end, self.clock.agreed_ms())?)];
         let appended = self
             .replica_manager
             .append_markers(self.timeout_ms, end.transaction_version, entries)
