@@ -207,7 +207,7 @@ impl CheckingScanner {
     }
 }
 
-fn has_odd_epoch(header: &BatchHeader, epochs: &LeaderEpochCache) -> bool {
+pub(crate) fn has_odd_epoch(header: &BatchHeader, epochs: &LeaderEpochCache) -> bool {
     let epoch = header.partition_leader_epoch;
     let expected = epochs.epoch_for_offset(header.last_offset());
     header.magic >= 2 && epoch != NO_PARTITION_LEADER_EPOCH && expected.is_some_and(|it| it != epoch)

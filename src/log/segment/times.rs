@@ -15,6 +15,9 @@ use crate::TimestampAndOffset;
 use kavka_record::effort::Allowance;
 use kavka_record::{BatchHeader, RECORD_BATCH_OVERHEAD, RecordError};
 
+/// An allowance counts inflated bytes, and a checksum is at least this many times faster than inflating.
+const CHECKED_BYTES_PER_WORK: u64 = 8;
+
 impl LogSegment {
     /// The largest timestamp of the first batch, from which `segment.ms` counts.
     pub fn first_batch_timestamp(&self) -> io::Result<Option<i64>> {
@@ -68,6 +71,16 @@ impl LogSegment {
         match self.max_timestamp()?.timestamp {
             timestamp @ 0.. => Ok(timestamp),
             _ => self.modified_ms(),
+        }
+    }
+
+    /// Damage may hide the largest timestamp, and may be why the time index contradicts the batches. The
+    /// records then count as no older than their file.
+    pub(crate) fn time_for_retention(&self) -> io::Result<i64> {
+        let largest = self.largest_timestamp()?;
+        match self.has_unusable_indexes() || !self.damaged_ranges().is_empty() {
+            true => Ok(largest.max(self.modified_ms()?)),
+            false => Ok(largest),
         }
     }
 
@@ -126,8 +139,9 @@ impl LogSegment {
         let mut scanner = self.check_towards(offset, None, extent, 0)?;
         loop {
             if let Some(header) = scanner.next_header()? {
-                // This fails if the caller does not allow so much memory.
+                // These fail if the caller does not allow so much memory or work.
                 allowance.hold(header.size_in_bytes())?;
+                allowance.spend(header.size_in_bytes() as u64 / CHECKED_BYTES_PER_WORK)?;
             }
             let Some((PlacedBatch { header, .. }, batch)) = scanner.next_or_fail()? else {
                 let is_next = |range: &DamagedRange| range.bytes.contains(&scanner.position());

@@ -71,6 +71,10 @@ impl UnifiedLog {
         let (extent, length) = (self.extent_of(segment), bytes.end - start);
         let mut scanner = segment.check_towards(offset, trusted.as_ref(), extent, length)?;
         while scanner.position() < bytes.end && scanner.next_or_fail()?.is_some() {}
+        // The walk ends at damage that another reader has reported since the range was found.
+        if found.is_some() && scanner.position() < bytes.end {
+            return Err(ScanError::Unsound);
+        }
         let checked = Stretch {
             bytes: start..scanner.position(),
             offsets: trusted.map_or(offset, |it| it.offsets.end)..scanner.next_offset(),

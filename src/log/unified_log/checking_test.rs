@@ -17,7 +17,7 @@ const BATCHES: usize = 12;
 struct Node {
     disk: Arc<SimDisk>,
     clock: Arc<TestClock>,
-    _manager: LogManager,
+    manager: LogManager,
     log: Arc<UnifiedLog>,
     /// The file as it was written.
     written: Vec<u8>,
@@ -46,7 +46,7 @@ impl Node {
         Self {
             disk,
             clock,
-            _manager: manager,
+            manager,
             log,
             written,
         }
@@ -192,4 +192,69 @@ fn damaged_active_segment_is_closed_so_that_a_crash_does_not_cut_it() {
     assert_eq!(node.log.log_dir().deferred.take_logs().len(), 1);
     node.log.roll_if_damaged().unwrap();
     assert_eq!(node.log.segment_base_offsets(), [0, 24]);
+}
+
+/// The leader takes the answer to such a read for the position of a follower that is held back.
+#[test]
+fn read_of_no_bytes_does_not_pass_a_last_batch_whose_offset_is_lowered() {
+    let node = Node::new(20, false);
+    let position = (BATCHES - 1) * node.batch_bytes() + 7;
+    node.disk
+        .corrupt(Path::new(FILE), |bytes| bytes[position] = 6)
+        .unwrap();
+    node.log.read(22, 0, FetchIsolation::LogEnd, false).unwrap_err();
+}
+
+#[test]
+fn damage_that_another_reader_reports_during_a_read_is_not_sent() {
+    let node = Node::new(20, true);
+    let position = 5 * node.batch_bytes() + 90;
+    node.disk
+        .corrupt(Path::new(FILE), |bytes| bytes[position] ^= 1)
+        .unwrap();
+    node.clock.advance(TRUST_MS);
+    let segment = &node.log.segments()[0];
+    let find = || {
+        let found = segment.read(0, 1 << 20, segment.size(), true, Default::default());
+        node.manager.scrub(0, &|_| true);
+        found
+    };
+    assert!(node.log.read_checked(segment, 0, find).is_err());
+}
+
+#[test]
+fn batch_with_a_damaged_epoch_is_not_copied_to_the_store() {
+    let node = Node::new(20, true);
+    let position = 7 * node.batch_bytes() + 14;
+    node.disk
+        .corrupt(Path::new(FILE), |bytes| bytes[position] ^= 1)
+        .unwrap();
+    node.log.open_copy(0).unwrap().unwrap().next_piece().unwrap_err();
+    assert_eq!(node.log.first_damaged_offset(), Some(14));
+}
+
+#[test]
+fn segment_whose_newest_batch_is_damaged_does_not_expire_by_its_older_ones() {
+    const DAY_MS: i64 = 86_400_000;
+    let node = Node::new(20, false);
+    node.disk.set_now_ms(NOW + 6 * DAY_MS);
+    let (newest, now_ms) = (batch(2, 20, NOW + 6 * DAY_MS), NOW + 6 * DAY_MS);
+    node.log
+        .append_as_leader(&newest, 2, AppendOrigin::Client, now_ms)
+        .unwrap();
+    node.log.roll().unwrap();
+    node.manager.shutdown(1).unwrap();
+    let (disk, position) = (node.disk.clone(), node.written.len() + 38);
+    drop(node);
+    disk.corrupt(Path::new(FILE), |bytes| bytes[position] = 0)
+        .unwrap();
+    let manager = open_manager(disk, TestClock::at(NOW + 8 * DAY_MS), &[PathBuf::from("/data")]);
+    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    let log = manager.get(&TopicPartition::new("t", 0)).unwrap();
+    log.update_high_watermark(log.log_end_offset());
+    for _ in 0..2 {
+        assert_eq!(log.delete_old_segments(NOW + 8 * DAY_MS).unwrap(), 0);
+        log.rebuild_unusable_indexes().unwrap();
+    }
+    assert_eq!(log.delete_old_segments(NOW + 14 * DAY_MS).unwrap(), 1);
 }

@@ -15,6 +15,7 @@ use crate::dirs::partition_files::FileKind;
 use crate::leader_epoch_cache::{EpochEntry, LeaderEpochCache};
 use crate::producer_state::ProducerState;
 use crate::producer_state::snapshot::{decode_snapshot, encode_snapshot};
+use crate::segment::damage::has_odd_epoch;
 use crate::segment::{LogSegment, floor_segment};
 use crate::{LogError, UnifiedLog};
 use kavka_io::disk::DiskFile;
@@ -61,6 +62,7 @@ pub struct SegmentCopy {
     offset_of_max_timestamp: i64,
     /// The timestamp of the last entry of the time index.
     indexed_timestamp_ms: i64,
+    is_examined: bool,
 }
 
 impl UnifiedLog {
@@ -123,6 +125,7 @@ impl UnifiedLog {
             indexed_position: position,
             max_timestamp_ms: NO_TIMESTAMP,
             offset_of_max_timestamp: start,
+            is_examined: false,
             indexed_timestamp_ms: NO_TIMESTAMP,
         }))
     }
@@ -227,15 +230,34 @@ impl SegmentCopy {
             return Ok(None);
         }
         let piece = self.read_piece()?;
+        self.check_epochs(&piece)?;
         let began = self.position;
         self.advance_over_sound_batches(&piece);
         if self.position == began {
             // This makes the damage known, so that another replica takes over and this one is repaired.
-            let examined = self.log.examine(&self.segment);
-            self.log.after_read(&self.segment, examined.map_err(Into::into))?;
+            self.examine()?;
             return Err(self.log.damaged_copy(self.next_offset));
         }
         Ok(Some(piece.slice(..(self.position - began) as usize)))
+    }
+
+    /// Only an examination can tell whether a batch with an odd epoch is damaged, and one is enough.
+    fn check_epochs(&mut self, piece: &Bytes) -> Result<(), LogError> {
+        let epochs = LeaderEpochCache::from_entries(self.epochs.iter().copied());
+        let mut batches = Batches::of_bytes(piece).map_while(Result::ok);
+        if !self.is_examined && batches.any(|(header, _)| has_odd_epoch(&header, &epochs)) {
+            self.examine()?;
+        }
+        match self.log.damage_from(self.next_offset) {
+            Some(damage) if damage.start < self.offsets.end => Err(self.log.damaged_copy(damage.start)),
+            _ => Ok(()),
+        }
+    }
+
+    fn examine(&mut self) -> Result<(), LogError> {
+        self.is_examined = true;
+        let examined = self.log.examine(&self.segment);
+        self.log.after_read(&self.segment, examined.map_err(Into::into))
     }
 
     /// Reads `PIECE_BYTES`, or the first batch in full if that is larger.

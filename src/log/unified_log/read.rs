@@ -95,9 +95,13 @@ impl UnifiedLog {
                 let guard = TruncationGuard::new(&self.truncations);
                 segment.read(start_offset, max_bytes, max_position, min_one_message, guard)
             };
-            let info = self.read_around_damage(segment, || match max_bytes > 0 || min_one_message {
-                true => self.read_checked(segment, start_offset, find),
-                false => find().map_err(ScanError::of_stored_bytes),
+            let info = self.read_around_damage(segment, || {
+                // A position alone needs no check. But "nothing here" moves a follower on, so that does.
+                let wants_nothing = max_bytes == 0 && !min_one_message;
+                match wants_nothing.then(find) {
+                    Some(Ok(Some(info))) => Ok(Some(info)),
+                    _ => self.read_checked(segment, start_offset, find),
+                }
             });
             if let Some(mut info) = self.after_read(segment, info)? {
                 if include_aborted {

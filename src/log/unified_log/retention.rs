@@ -351,7 +351,7 @@ impl UnifiedLog {
     /// The age of the first of these segments. If its file is lost, it counts as old as its successor.
     fn age_ms(&self, segments: &[Arc<LogSegment>], now_ms: i64) -> Result<i64, LogError> {
         for segment in segments {
-            if let Some(largest) = self.unless_lost(segment, segment.largest_timestamp())? {
+            if let Some(largest) = self.unless_lost(segment, segment.time_for_retention())? {
                 let age_ms = now_ms.saturating_sub(largest);
                 if largest < PLAUSIBLE_TIMESTAMP_MIN && (0..age_ms).contains(&self.retention().ms) {
                     self.misdated_ms.store(now_ms, Ordering::Relaxed);

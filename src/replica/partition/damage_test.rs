@@ -121,9 +121,10 @@ fn leader_that_keeps_denying_its_own_records_fills_no_disk() {
             (applied.is_ok(), follower.log().log_end_offset()),
             (round == 0, 1)
         );
+        brokers.node(1).fill("t", b"value");
         let change = LogChange::Append {
             records: brokers.bytes(1).slice(batch(b"value").len()..),
-            high_watermark: 3,
+            high_watermark: 4 + round,
             log_start_offset: 0,
         };
         follower.apply_update(&update_of(&follower, change)).unwrap();

@@ -6,7 +6,6 @@
 //! The lock `role` keeps the partition from changing its role during an update, and `updating` lets only one
 //! fetcher apply a response at a time.
 
-use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -32,8 +31,8 @@ pub(super) struct Following {
     pub first_copy: FirstCopy,
     /// A log that is fetched anew beside the old one. While it exists, it gets the fetched records.
     pub replacement: Option<Replacement>,
-    /// The offsets that were last set aside, and the epoch of the leader that lacked them.
-    set_aside: Option<(i32, Range<i64>)>,
+    /// The leader of this epoch has denied its own records from this offset on, and they were set aside.
+    denied: Option<(i32, i64)>,
 }
 
 impl Following {
@@ -43,7 +42,7 @@ impl Following {
             matched_epoch: None,
             first_copy: FirstCopy::default(),
             replacement: None,
-            set_aside: None,
+            denied: None,
         }
     }
 
@@ -224,13 +223,14 @@ impl Partition {
         let possibly_committed_end = high_watermark
             .max(following.possibly_committed_end)
             .min(end_offset);
-        // A leader whose epochs are damaged denies the very records that it has just sent, again and again.
-        // Their first copies are set aside already, and the error makes the fetcher pause.
+        // A leader whose epochs are damaged denies the very records that it has sent, again and again. They
+        // are set aside once. After that, the error makes the fetcher pause.
         let leader_epoch = self.leader_epoch();
-        let is_repeat = following.set_aside.as_ref().is_some_and(|(epoch, offsets)| {
-            *epoch == leader_epoch && offsets.contains(&first) && end_offset <= offsets.end
-        });
-        if is_repeat && following.matched_epoch == Some(leader_epoch) {
+        let denies_own_records = following.matched_epoch == Some(leader_epoch);
+        let is_repeat = following
+            .denied
+            .is_some_and(|(epoch, from)| epoch == leader_epoch && from <= first);
+        if is_repeat {
             log.truncate_to(offset)?;
             return Err(corrupt(
                 "the leader's epochs contradict the records that it has sent",
@@ -238,7 +238,7 @@ impl Partition {
         }
         if first < possibly_committed_end {
             let folder = log.truncate_and_set_aside(offset)?;
-            following.set_aside = Some((leader_epoch, first..end_offset));
+            following.denied = denies_own_records.then_some((leader_epoch, first));
             self.context.logs.note_stray(&folder);
             let verdict = match first < high_watermark {
                 true => "which include committed records",
