@@ -167,7 +167,12 @@ impl<'a> Inspection<'a> {
         if self.scan.end.offset >= needed_from || self.scan.flaw.is_none() {
             return Ok(());
         }
-        let found = find_batch(&**self.disk, &self.segments, needed_from, self.scan.end);
+        let found = find_batch(
+            &**self.disk,
+            &self.segments,
+            needed_from..needed_from + 1,
+            self.scan.end,
+        );
         self.new_start = found.map_err(|error| RaftError::io("reading", &self.dir, error))?;
         if let Some(place) = self.new_start {
             warn!("{}; a snapshot holds those records", self.describe_flaw());
@@ -317,16 +322,22 @@ impl<'a> Inspection<'a> {
         let reached = snapshots.chain(committed.offset()).chain(synced.offset());
         let (reached, end) = (reached.fold(self.log_start(), i64::max), self.end_offset());
         let can_fetch = self.can_fetch();
-        // Other software does not say what it has synced.
-        let may_have_been_synced = self.scan.flaw.is_some() && synced.offset().is_none();
-        if end >= reached && !(may_have_been_synced && can_fetch) {
+        // Other software does not say what it has synced, and leaves an outdated file. The only controller
+        // must still get over a torn write, so it goes by whether sound batches follow.
+        let is_foreign = QuorumStateFile::new(Arc::clone(self.disk), &self.dir).is_of_other_software();
+        let may_have_been_synced = self.scan.flaw.is_some()
+            && match can_fetch {
+                true => is_foreign || synced.offset().is_none(),
+                false => is_foreign && self.has_batch_behind_flaw()?,
+            };
+        if end >= reached && !may_have_been_synced {
             return Ok(());
         }
         let cause = match self.damaged_snapshots.first() {
             Some((_, error)) => error.to_string(),
             None => self.describe_flaw(),
         };
-        let loss = format!("{cause}. The metadata is sound up to offset {end}, and had reached {reached}");
+        let loss = format!("{cause}. The metadata is sound only up to offset {end}");
         if !can_fetch {
             return Err(RaftError::damaged(loss, CANNOT_FETCH));
         }
@@ -342,6 +353,14 @@ impl<'a> Inspection<'a> {
         probation_mark::create(&**self.disk, &self.dir)?;
         committed.limit_to(end)?;
         synced.limit_to(end)
+    }
+
+    fn has_batch_behind_flaw(&self) -> Result<bool, RaftError> {
+        let end = self.scan.end;
+        let later = end.offset + 1..end.offset + (1 << 31);
+        let found = find_batch(&**self.disk, &self.segments, later, end);
+        let found = found.map_err(|error| RaftError::io("reading", &self.dir, error))?;
+        Ok(found.is_some() || end.segment + 1 < self.segments.len())
     }
 
     /// The recovery would trust some of these files, and fail on one that it cannot read.

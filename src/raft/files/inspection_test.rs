@@ -121,6 +121,25 @@ fn sole_voter_starts_with_all_metadata_unless_records_after_its_snapshot_are_dam
 }
 
 #[test]
+fn sole_voter_keeps_a_damaged_log_that_apache_kafka_has_written_but_gets_over_its_torn_end() {
+    let node = SoleVoter::stopped();
+    let mut files = node.files();
+    files.retain(|path, _| !path.to_str().unwrap().contains("/kavka-"));
+    let state = files.get_mut(&node.dir().join("quorum-state")).unwrap();
+    state.truncate(state.iter().rposition(|byte| *byte == b',').unwrap());
+    state.push(b'}');
+    for (offset, starts) in [(LATEST.offset, false), (LATEST.offset + 1, true)] {
+        node.restore(&files);
+        let bit = 8 * (node.position_of(offset) as u64 + 70);
+        node.sim.flip_bit(&node.dir().join(SEGMENT), bit).unwrap();
+        let damaged = node.files();
+        let started = open(&node.disk, &node.log_dir, config()).map(|client| client.shutdown());
+        assert_eq!(started.is_ok(), starts, "{offset}");
+        assert!(starts || node.files() == damaged);
+    }
+}
+
+#[test]
 fn sole_voter_starts_although_any_other_file_than_the_log_cannot_be_read() {
     let node = SoleVoter::stopped();
     let sound = node.files();

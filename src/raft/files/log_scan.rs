@@ -4,6 +4,7 @@
 //! LeaderChange record and nowhere else. So the batches of an epoch vouch for each other.
 
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -146,27 +147,28 @@ impl LogScan {
     }
 }
 
-/// Finds the sound batch that begins at `offset`, behind the damage at `flaw`. A batch right there does not
-/// count, because its damage may be that it claims this offset.
+/// Finds a sound batch that begins within `offsets`, behind the damage at `flaw`. A batch right there does
+/// not count, because its damage may be that it claims such an offset. Only one segment is searched.
 pub(super) fn find_batch(
     disk: &dyn Disk,
     segments: &[SegmentFile],
-    offset: i64,
+    offsets: Range<i64>,
     flaw: LogPlace,
 ) -> io::Result<Option<LogPlace>> {
-    let Some(segment) = segments.iter().rposition(|it| it.base_offset <= offset) else {
+    let Some(segment) = segments.iter().rposition(|it| it.base_offset <= offsets.start) else {
         return Ok(None);
     };
     let file = disk.open(&segments[segment].path, OpenMode::Read)?;
-    let (length, wanted) = (file.len()?, offset.to_be_bytes());
+    let length = file.len()?;
     let is_wanted =
         |position| (segment, position) != (flaw.segment, flaw.position) && is_batch(&file, position, length);
     let mut block = [0; HEADER_READ_BYTES + size_of::<i64>() - 1];
     for block_start in (0..length).step_by(HEADER_READ_BYTES) {
         let read = file.read_at(&mut block, block_start).unwrap_or(0);
-        let places = (block_start..).zip(block[..read].windows(wanted.len()));
-        let mut matches = places.filter(|(_, bytes)| *bytes == wanted);
-        if let Some((position, _)) = matches.find(|(position, _)| is_wanted(*position)) {
+        let numbers = (0..read).map_while(|start| block[start..read].first_chunk().copied());
+        let places = (block_start..).zip(numbers.map(i64::from_be_bytes));
+        let mut matches = places.filter(|(_, offset)| offsets.contains(offset));
+        if let Some((position, offset)) = matches.find(|(position, _)| is_wanted(*position)) {
             return Ok(Some(LogPlace {
                 segment,
                 position,

@@ -56,6 +56,16 @@ impl QuorumStateFile {
         Ok(Some(state))
     }
 
+    /// True if Apache Kafka or an older kavka has written the file last.
+    pub(super) fn is_of_other_software(&mut self) -> bool {
+        let has_checksum = |content: &Vec<u8>| String::from_utf8_lossy(content).contains(CHECKSUM_FIELD);
+        self.read().is_ok()
+            && self
+                .content
+                .as_ref()
+                .is_some_and(|content| !has_checksum(content))
+    }
+
     /// `voter_ids` is written with kraft.version 0 only.
     pub fn write(
         &mut self,
