@@ -30,3 +30,5 @@ pub const ACTIVITY_TAG: i32 = 27_488;
 pub const PRINCIPAL_TAG: i32 = 27_490;
 /// In a Fetch of the metadata log and in its response: what the sender knows of the time.
 pub const CLOCK_TAG: i32 = 27_497;
+/// In Vote: an empty field, by which a candidate says that it has saved the last copy of the metadata.
+pub const LAST_COPY_TAG: i32 = 27_500;

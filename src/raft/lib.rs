@@ -43,8 +43,6 @@ pub use files::inspection::open_metadata_log;
 pub use files::quorum_state_file::QUORUM_STATE_FILE_NAME;
 pub use listener::{CommittedBatch, RaftListener, SnapshotContents};
 pub use machine::voters::{ReplicaKey, VoterNode, VoterSet};
-#[doc(hidden)]
-pub use network::wire::LAST_COPY_TAG;
 pub use network::wire::metadata_topic_name;
 pub use runtime::client::RaftClient;
 pub use runtime::driver::RaftDriver;

@@ -6,8 +6,9 @@ use super::quorum_messages::{election_response, metadata_partition, voter_key};
 use crate::{ApiError, ErrorResponse, Reply, RequestContext};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::{VoteRequest, VoteResponse, vote_response};
+use kavka_protocol::private_tags::LAST_COPY_TAG;
+use kavka_raft::ReplicaKey;
 use kavka_raft::rpc::{Candidacy, RaftRequest, RaftResponse};
-use kavka_raft::{LAST_COPY_TAG, ReplicaKey};
 use kavka_security::acl::AclOperation;
 
 pub async fn handle(context: &RequestContext, request: VoteRequest) -> Result<Reply<VoteResponse>, ApiError> {

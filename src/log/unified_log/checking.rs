@@ -33,6 +33,7 @@ impl UnifiedLog {
         &self,
         segment: &LogSegment,
         offset: i64,
+        wants_records: bool,
         find: impl Fn() -> Result<Option<FetchDataInfo>, ScanError>,
     ) -> Result<Option<FetchDataInfo>, ScanError> {
         let now_ms = self.files.context.clock.monotonic_ms();
@@ -51,7 +52,7 @@ impl UnifiedLog {
         };
         let bytes = match &found {
             // Nothing is sent of a batch that does not fit.
-            Some(info) if info.first_entry_incomplete => return Ok(found),
+            Some(info) if info.first_entry_incomplete || !wants_records => return Ok(found),
             Some(info) => bytes_of(info),
             // The segment seems to end before the offset, as it also does if its last batch is damaged.
             None => segment.size()..segment.size(),

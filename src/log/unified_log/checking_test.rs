@@ -219,7 +219,7 @@ fn damage_that_another_reader_reports_during_a_read_is_not_sent() {
         node.manager.scrub(0, &|_| true);
         found
     };
-    assert!(node.log.read_checked(segment, 0, find).is_err());
+    assert!(node.log.read_checked(segment, 0, true, find).is_err());
 }
 
 #[test]

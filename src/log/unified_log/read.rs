@@ -95,14 +95,9 @@ impl UnifiedLog {
                 let guard = TruncationGuard::new(&self.truncations);
                 segment.read(start_offset, max_bytes, max_position, min_one_message, guard)
             };
-            let info = self.read_around_damage(segment, || {
-                // A position alone needs no check. But "nothing here" moves a follower on, so that does.
-                let wants_nothing = max_bytes == 0 && !min_one_message;
-                match wants_nothing.then(find) {
-                    Some(Ok(Some(info))) => Ok(Some(info)),
-                    _ => self.read_checked(segment, start_offset, find),
-                }
-            });
+            let wants_records = max_bytes > 0 || min_one_message;
+            let read = || self.read_checked(segment, start_offset, wants_records, find);
+            let info = self.read_around_damage(segment, read);
             if let Some(mut info) = self.after_read(segment, info)? {
                 if include_aborted {
                     let aborted = self.aborted_transactions(&segments[index..], &info);

@@ -29,8 +29,8 @@ impl UnifiedLog {
     }
 
     /// Finds the first record at or after `timestamp`, or with `None` the first with the largest timestamp.
-    /// `allowance` limits the work of inflating batches. The search fails at damaged offsets that may have held
-    /// the record, unless the caller will search those elsewhere.
+    /// `allowance` limits the work of checking and inflating batches. The search fails at damaged offsets
+    /// that may have held the record, unless the caller will search those elsewhere.
     pub fn search_by_time(
         &self,
         timestamp: Option<i64>,

@@ -12,11 +12,10 @@ use crate::machine::rpc::{
 };
 use crate::{CLUSTER_METADATA_TOPIC_ID, CLUSTER_METADATA_TOPIC_NAME, OffsetAndEpoch, RaftEndpoint};
 use kavka_protocol::messages::{self, BrokerId, TopicName};
+use kavka_protocol::private_tags::LAST_COPY_TAG;
 use kavka_protocol::{ErrorCode, StrBytes};
 
 const FIRST_FETCH_VERSION_WITH_REPLICA_STATE: i16 = 15;
-/// In Vote: an empty tagged field that stands for `Candidacy::is_last_copy`.
-pub const LAST_COPY_TAG: i32 = 27_500;
 
 // Each message has its own generated types for the same fields, so the shared code has to be macros.
 
