@@ -27,7 +27,7 @@
 //!   *intact* if a start finds the present id there: the page cache has kept even the unflushed records.
 //! - A batch is *sound* if its checksum is right, its offsets lie between those of its neighbours, and its
 //!   leader epoch is the one that the log has for them.
-//! - Bytes are *trusted* for a few seconds after this process has written or checked them, and are then sent
+//! - Bytes are *trusted* for a second after this process has written or checked them, and are then sent
 //!   unread. To *examine* a segment is to check all of it, because a reader has met damage there.
 //! - The *scrub* reads all segments in the background to find damage.
 

@@ -1,15 +1,16 @@
 //! Remembers which bytes of a segment a read may send without checking them. Pure.
 //!
 //! A disk can change only what is read back from it. Bytes that this process has just written or checked are
-//! in the page cache, so they are trusted. The trust ends when a read misses the cache. It also ends after
-//! a short time, because another program or the kernel's read-ahead can load evicted pages unnoticed.
+//! in the page cache, so they are trusted. The trust ends when a read misses the cache. But a miss can go
+//! unnoticed: another reader may have loaded the pages again, and Linux answers even a read that must not
+//! wait if the disk is quick enough. So the trust also ends after a moment.
 
 use std::ops::Range;
 
 use kavka_io::clock::MonotonicMs;
 
-/// Consumers that keep up, and several that read the same old records, are served within this time.
-pub(crate) const TRUST_MS: i64 = 10_000;
+/// Followers and consumers that keep up are served within this time, even if they wait for more records.
+pub(crate) const TRUST_MS: i64 = 1_000;
 /// A stretch takes in the bytes behind it for this long, and then a new one begins.
 const GROWTH_MS: i64 = TRUST_MS / 4;
 /// Each reader of old records needs a stretch or two. Beyond this number, bytes are only checked more often.
@@ -76,10 +77,10 @@ mod trusted_test {
     #[test]
     fn steady_appends_are_trusted_while_they_are_recent_and_no_longer() {
         let mut trusted = TrustedStretches::default();
-        for second in 0..100 {
-            trusted.add(stretch(second..second + 1), MonotonicMs::at(second * 1_000));
+        for step in 0..100 {
+            trusted.add(stretch(step..step + 1), MonotonicMs::at(step * 100));
         }
-        let now_ms = MonotonicMs::at(99_000);
+        let now_ms = MonotonicMs::at(9_900);
         assert_eq!(trusted.around(93, now_ms).unwrap().offsets.end, 100);
         assert_eq!(trusted.around(89, now_ms), None);
         assert_eq!(trusted.around(99, now_ms + TRUST_MS), None);
