@@ -266,7 +266,6 @@ impl Handover {
         self.phase == HandoverPhase::Serving && !self.has_refused_append && self.write.is_none()
     }
 
-    #[cfg(any(test, feature = "testing"))]
     pub fn wants_to_be_withdrawn(&self) -> bool {
         !matches!(self.phase, HandoverPhase::Serving | HandoverPhase::Returning)
     }

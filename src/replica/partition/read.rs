@@ -186,9 +186,15 @@ impl Partition {
             self.context.node_id,
         );
         let has_dropped_out = || {
-            // A replica whose disk fills up while it is outside the ISR has nothing to withdraw from.
-            let may_stall = || self.context.config.has_follower_reads || self.log.load().is_directory_full();
-            state.is_withdrawn(node_id) || (!state.isr().contains(&node_id) && may_stall())
+            // On a full disk, a replica outside the ISR has nothing to withdraw from, and one within it may
+            // be unable to store the metadata that confirms its withdrawal.
+            let (is_in_isr, is_full) = (
+                state.isr().contains(&node_id),
+                self.log.load().is_directory_full(),
+            );
+            state.is_withdrawn(node_id)
+                || (!is_in_isr && (is_full || self.context.config.has_follower_reads))
+                || (is_full && self.handover.lock().wants_to_be_withdrawn())
         };
         if !state.is_leader() && params.replica_id == FetchParams::ORDINARY_CONSUMER_ID && has_dropped_out() {
             return Err(self.not_leader());
