@@ -205,9 +205,12 @@ fn while_in<T>(
     result
 }
 
-fn random_condition() -> Condition {
+/// A stop of all nodes leaves one in each ISR. Without the ELR, a fault on that one strikes the only replica
+/// that is known to be in sync.
+fn random_condition(setup: &Setup) -> Condition {
     use Condition::{Killed, Running, Stopped, StoppedWithAll};
-    pick(&[Running, Running, Killed, Stopped, Stopped, StoppedWithAll])
+    let widest = if setup.has_elr { StoppedWithAll } else { Stopped };
+    pick(&[Running, Running, Killed, Stopped, Stopped, widest])
 }
 
 fn active_controller(world: &World) -> Option<HostId> {
@@ -273,7 +276,7 @@ fn lie(seed: u64) {
     let has_scrub = seed.is_multiple_of(2);
     let settings = if has_scrub { &[][..] } else { &[RARE_SCRUB] };
     let mut run = Run::start(setup_of(&[1, 2, 3]), settings, None);
-    let (victim, condition) = (pick(&run.world.setup.brokers), random_condition());
+    let (victim, condition) = (pick(&run.world.setup.brokers), random_condition(&run.world.setup));
     if fastrand::u8(..3) == 0 {
         run.expose(victim);
     }
@@ -310,7 +313,7 @@ fn lie(seed: u64) {
 
 fn jump_clock() {
     let mut run = Run::start(setup_of(&[1, 2, 3]), &[], None);
-    let (victim, condition) = (pick(&run.world.setup.brokers), random_condition());
+    let (victim, condition) = (pick(&run.world.setup.brokers), random_condition(&run.world.setup));
     let jump_ms = pick(&[1, 1, -1]) * pick(&[2, 30 * 24, 3650 * 24]) * HOUR_MS;
     let is_lasting = fastrand::bool();
     let offset_ms = run.world.machine(victim).wall_offset_ms.clone();
@@ -338,7 +341,7 @@ fn jump_clock() {
 
 fn fill_disk() {
     let mut run = Run::start(setup_of(&[1, 2, 3]), &[], Some(DISK_BYTES));
-    let (victim, condition) = (pick(&run.world.setup.brokers), random_condition());
+    let (victim, condition) = (pick(&run.world.setup.brokers), random_condition(&run.world.setup));
     let disk = run.world.machine(victim).disk.clone();
     // Another program may also take what the node has kept in reserve.
     let loses_reserve = fastrand::bool();
