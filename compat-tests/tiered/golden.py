@@ -129,7 +129,9 @@ def starts_survive_a_kill_and_a_move_between_directories() -> None:
         node.properties = {"log.dirs": f"{node.data},{second}", "metadata.log.dir": node.data}
         identity = (node.data / "meta.properties").read_text().splitlines()
         second.mkdir()
-        (second / "meta.properties").write_text("".join(f"{it}\n" for it in identity if "directory.id" not in it))
+        (second / "meta.properties").write_text(
+            "".join(f"{it}\n" for it in identity if "directory.id" not in it)
+        )
         cluster.start()
         check_offsets(cluster)
         topics = [{"name": name.rsplit("-", 1)[0], "partitions": [int(name[-1])]} for name in ANSWERS]
