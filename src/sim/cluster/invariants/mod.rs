@@ -402,6 +402,20 @@ impl PartitionInvariants {
         Some(self.replicas.get(&id)?.partition.log())
     }
 
+    /// The batches that the newest leader has beyond the committed ones.
+    pub fn uncommitted_at_leader(&self) -> Vec<StoredBatch> {
+        let leads = |id: &&i32| self.epoch_led_by(**id) == Some(self.leader_epoch);
+        let log = self.replicas.keys().find(leads).and_then(|id| self.log(*id));
+        let may_have_gaps = true;
+        log.map_or(Vec::new(), |log| {
+            read_local(
+                &log,
+                self.committed.end_offset..log.log_end_offset(),
+                may_have_gaps,
+            )
+        })
+    }
+
     pub fn segments_on(&self, disk: &SimDisk) -> Vec<SegmentFile> {
         log_files::segments_of_topic(disk, &self.name, self.topic_id)
     }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kavka_history::history::Isolation;
 
 use super::super::invariants::PartitionInvariants;
+use super::super::log_files::StoredBatch;
 use super::super::workloads::admin::Topic;
 use super::super::workloads::client::{Client, pause};
 use super::super::workloads::cold_reads::keep_searching;
@@ -48,11 +49,17 @@ pub struct Expected {
 
 impl Expected {
     pub fn of(seen: &PartitionInvariants) -> Self {
+        Self::with_markers_in(seen, &[])
+    }
+
+    /// The markers in `uncommitted` count too, but its records do not.
+    fn with_markers_in(seen: &PartitionInvariants, uncommitted: &[StoredBatch]) -> Self {
         let (mut records, mut last_stable_offset) = (BTreeMap::new(), seen.committed.end_offset);
+        let markers = uncommitted.iter().filter(|batch| batch.header.is_control());
+        let committed = seen.committed.batches.values().map(|committed| &committed.batch);
         // The search goes backwards, so this says whether the next marker of each producer is a commit.
         let mut commits = BTreeMap::new();
-        for committed in seen.committed.batches.values().rev() {
-            let (header, bytes) = (&committed.batch.header, &committed.batch.bytes);
+        for StoredBatch { header, bytes } in committed.chain(markers).rev() {
             if header.is_control() {
                 let is_commit = control_type_of(bytes).is_ok_and(|kind| kind == ControlRecordType::Commit);
                 commits.insert(header.producer_id, is_commit);
@@ -154,7 +161,15 @@ async fn keep_reading(mut client: Client, activity: &Activity, name: &TopicParti
         while offset < pass.last_stable_offset {
             match client.fetch(name, offset, Isolation::ReadCommitted).await {
                 Ok(fetched) => {
-                    expected(&client).check(name, offset, &fetched);
+                    let mut now = expected(&client);
+                    // A start forgets which markers are not replicated yet, since Kafka's snapshot of the
+                    // producers does not say so. The coordinator has decided before it writes a marker, and
+                    // writes a lost one again, so the transaction's outcome is final all the same.
+                    if fetched.next_offset > now.last_stable_offset {
+                        let seen = &client.invariants.borrow().partitions[name];
+                        now = Expected::with_markers_in(seen, &seen.uncommitted_at_leader());
+                    }
+                    now.check(name, offset, &fetched);
                     offset = fetched.next_offset;
                 }
                 Err(ErrorCode::OffsetOutOfRange) => {
