@@ -12,6 +12,7 @@ use crate::error::unless_disk_full;
 use crate::leader_epoch_cache::{EpochEntry, LeaderEpochCache};
 use crate::{LogError, UnifiedLog};
 use kavka_io::disk::OpenMode;
+use kavka_io::threads;
 
 /// A flush writes the file under this name first. A truncation may use the usual temporary name meanwhile.
 const FLUSHED_EPOCH_FILE: &str = "leader-epoch-checkpoint.new";
@@ -66,7 +67,13 @@ impl UnifiedLog {
     }
 
     pub fn maybe_assign_epoch_start_offset(&self, epoch: i32, start_offset: i64) -> Result<(), LogError> {
-        self.assign_epoch(&mut *self.lock_open()?, epoch, start_offset)
+        let assign = || self.assign_epoch(&mut *self.lock_open()?, epoch, start_offset);
+        // Only a damaged batch puts a log ahead of its leader's epoch. That is so rare that other partitions
+        // may wait for the sync that corrects the file.
+        match self.latest_epoch() > Some(epoch) {
+            true => threads::allowing_syncs(true, assign),
+            false => assign(),
+        }
     }
 
     pub(super) fn assign_epoch(
