@@ -130,6 +130,10 @@ fn not_formatted(config: &KafkaConfig, dirs: &[PathBuf], reason: &str) -> CliErr
         Err(_) if config.is_controller() && config.auto_founds_quorum() => {
             "-t <the id that all nodes of the cluster share> --no-initial-controllers"
         }
+        Err(_) if config.is_controller() && config.controller_quorum_voters.is_empty() => {
+            "-t <the id that all nodes of the cluster share> \
+             <--no-initial-controllers to join a quorum, or --initial-controllers LIST to found one>"
+        }
         Err(_) => "-t <the id that all nodes of the cluster share>",
     };
     // The start script of `kavka init` runs the node in its folder.

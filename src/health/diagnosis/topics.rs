@@ -85,7 +85,7 @@ fn shortened(case: &Case<'_>) -> Vec<Finding> {
     };
     let lost = finding(
         &lost,
-        "No other replica has what they lack. Any such records are lost, and new ones get their offsets.",
+        "No other replica has what they lack. Any such records are lost, and new ones may get their offsets.",
     );
     let copied = finding(
         &copied,
