@@ -10,6 +10,8 @@ TOPIC = "gaps"
 # Only Apache Kafka compacts. A segment takes two batches, so a cleaning merges none.
 CLEANER_OFF = "log.cleaner.enable=false\n"
 CLEANER_ON = "log.cleaner.backoff.ms=100\n"
+# This file of kavka has the recovery point too.
+INVENTORY = "09223372036854775807.txnindex.cleaned"
 CONFIGS = {"cleanup.policy": "compact", "internal.segment.bytes": "1024"}
 
 
@@ -48,6 +50,7 @@ class Trip:
         self.server.stop(signal.SIGKILL)
         for name in ("recovery-point-offset-checkpoint", "cleaner-offset-checkpoint"):
             (self.data / name).write_text("0\n0\n")
+        (self.folder / INVENTORY).unlink(missing_ok=True)
 
     def start(self, kind):
         text = self.server.properties.read_text().replace(CLEANER_OFF, "").replace(CLEANER_ON, "")
