@@ -206,25 +206,27 @@ impl BatchScanner {
         Ok(Some(batch))
     }
 
-    /// Reads the next batch without moving on. Returns it with its bytes, and those of the header behind it.
-    pub(super) fn peek_whole(&mut self) -> Result<Option<(PlacedBatch, &[u8])>, ScanError> {
-        let Some(batch) = self.peek()? else {
-            return Ok(None);
-        };
+    /// Reads the batch that `peek` has just returned, without moving on. Returns its bytes, and those of the
+    /// header behind it.
+    #[inline]
+    pub(super) fn peek_bytes(&mut self, batch: &PlacedBatch) -> Result<&[u8], ScanError> {
         let size = batch.header.size_in_bytes();
         self.fill(size + RECORD_BATCH_OVERHEAD)?;
         self.require(size, self.buffer.len())?;
-        Ok(Some((batch, &self.buffer)))
+        Ok(&self.buffer)
     }
 
-    /// Moves past the batch that `peek_whole` has just returned.
+    /// Moves past the batch that `peek_bytes` has just read.
     pub(super) fn take(&mut self, batch: PlacedBatch) -> (PlacedBatch, Bytes) {
         self.position = batch.end();
         (batch, self.buffer.split_to(batch.header.size_in_bytes()))
     }
 
     pub fn next_batch(&mut self) -> Result<Option<(PlacedBatch, Bytes)>, ScanError> {
-        let batch = self.peek_whole()?.map(|(batch, _)| batch);
-        Ok(batch.map(|batch| self.take(batch)))
+        let Some(batch) = self.peek()? else {
+            return Ok(None);
+        };
+        self.peek_bytes(&batch)?;
+        Ok(Some(self.take(batch)))
     }
 }

@@ -77,13 +77,28 @@ impl CheckingScanner {
 
     /// Returns the next batch if it is sound. Otherwise the scanner stays where it is.
     pub fn next_if_sound(&mut self) -> io::Result<Option<(PlacedBatch, Bytes)>> {
-        let Some(header) = self.next_header()? else {
+        Ok(self.check_next()?.map(|batch| self.scanner.take(batch)))
+    }
+
+    /// Walks on until it has reached `position` or its end. Fails at a batch that is not sound.
+    pub fn check_up_to(&mut self, position: u64) -> Result<(), ScanError> {
+        while self.position() < position && self.scanner.remaining() > 0 {
+            let batch = self.check_next()?.ok_or(ScanError::Unsound)?;
+            self.scanner.skip(batch.header.size_in_bytes());
+        }
+        Ok(())
+    }
+
+    /// Returns the next batch if it is sound. The caller then has to move past it.
+    fn check_next(&mut self) -> io::Result<Option<PlacedBatch>> {
+        let Some(batch) = unless_damaged(self.scanner.peek())?.flatten() else {
             return Ok(None);
         };
+        let header = &batch.header;
         if !self.offsets.contains(&header.base_offset) || !self.offsets.contains(&header.last_offset()) {
             return Ok(None);
         }
-        let Some((batch, bytes)) = unless_damaged(self.scanner.peek_whole())?.flatten() else {
+        let Some(bytes) = unless_damaged(self.scanner.peek_bytes(&batch))? else {
             return Ok(None);
         };
         let (bytes, behind) = bytes.split_at(header.size_in_bytes());
@@ -97,7 +112,7 @@ impl CheckingScanner {
         let has_moved = header.base_offset > self.offsets.start && next().is_some_and(overlaps);
         // Where neighbours contradict the log's epochs together, it is those that are wrong. Old versions of
         // Kafka have left such logs.
-        let is_epoch_odd = has_odd_epoch(&header, &self.epochs);
+        let is_epoch_odd = has_odd_epoch(header, &self.epochs);
         let has_wrong_epoch = is_epoch_odd
             && !self.was_epoch_odd
             && !next().is_some_and(|next| has_odd_epoch(&next, &self.epochs));
@@ -105,7 +120,7 @@ impl CheckingScanner {
             return Ok(None);
         }
         (self.offsets.start, self.was_epoch_odd) = (header.next_offset(), is_epoch_odd);
-        Ok(Some(self.scanner.take(batch)))
+        Ok(Some(batch))
     }
 
     /// Returns the next batch, or `None` at the end of the walk. Fails if that batch is not sound.

@@ -17,6 +17,7 @@ use crate::segment::damage::{DamagedRange, Extent};
 use crate::segment::trusted::Stretch;
 use crate::segment::{LogSegment, floor_segment};
 use crate::{FetchDataInfo, LogError, UnifiedLog};
+use kavka_io::clock::MonotonicMs;
 use kavka_io::disk::is_inaccessible;
 use kavka_io::no_wait;
 use kavka_telemetry::error;
@@ -38,32 +39,42 @@ impl UnifiedLog {
     ) -> Result<Option<FetchDataInfo>, ScanError> {
         let now_ms = self.files.context.clock.monotonic_ms();
         let offset = offset.max(segment.base_offset());
-        let from_cache = segment.trusted_around(offset, now_ms).and_then(|trusted| {
-            let found = no_wait::attempt(&find).and_then(Result::ok);
-            let found = found.filter(|found| is_still_cached(found.as_ref(), &trusted));
-            if found.is_none() {
-                segment.end_trust();
+        let check = |found: Option<&FetchDataInfo>, trusted: Option<Stretch>| {
+            let bytes = match found {
+                // Nothing is sent of a batch that does not fit.
+                Some(info) if info.first_entry_incomplete || !wants_records => return Ok(()),
+                Some(info) => bytes_of(info),
+                // The segment seems to end before the offset, as it also does if its last batch is damaged.
+                None => segment.size()..segment.size(),
+            };
+            match trusted.filter(|trusted| trusted.bytes.start <= bytes.start) {
+                Some(trusted) if bytes.end <= trusted.bytes.end => Ok(()),
+                trusted => self.check_untrusted(segment, offset, bytes, trusted, now_ms),
             }
-            Some((found?, Some(trusted)))
-        });
-        let (found, trusted) = match from_cache {
-            Some(both) => both,
-            None => (find().map_err(ScanError::of_stored_bytes)?, None),
         };
-        let bytes = match &found {
-            // Nothing is sent of a batch that does not fit.
-            Some(info) if info.first_entry_incomplete || !wants_records => return Ok(found),
-            Some(info) => bytes_of(info),
-            // The segment seems to end before the offset, as it also does if its last batch is damaged.
-            None => segment.size()..segment.size(),
-        };
-        let trusted = trusted.filter(|trusted| trusted.bytes.start <= bytes.start);
-        if trusted
-            .as_ref()
-            .is_some_and(|trusted| bytes.end <= trusted.bytes.end)
-        {
-            return Ok(found);
+        if let Some(trusted) = segment.trusted_around(offset, now_ms) {
+            match no_wait::attempt(&find) {
+                Some(Ok(found)) if is_still_cached(found.as_ref(), &trusted) => {
+                    check(found.as_ref(), Some(trusted))?;
+                    return Ok(found);
+                }
+                _ => segment.end_trust(),
+            }
         }
+        let found = find().map_err(ScanError::of_stored_bytes)?;
+        check(found.as_ref(), None)?;
+        Ok(found)
+    }
+
+    /// Checks those of the `bytes` for `offset` that lie behind `trusted`, and then trusts them too.
+    fn check_untrusted(
+        &self,
+        segment: &LogSegment,
+        offset: i64,
+        bytes: Range<u64>,
+        trusted: Option<Stretch>,
+        now_ms: MonotonicMs,
+    ) -> Result<(), ScanError> {
         let start = trusted.as_ref().map_or(bytes.start, |it| it.bytes.end);
         let may_take_long = bytes.end - start > CHECK_AT_ONCE_BYTES_MAX || !segment.file()?.foretells_waits();
         if may_take_long && no_wait::is_attempting() {
@@ -71,9 +82,9 @@ impl UnifiedLog {
         }
         let (extent, length) = (self.extent_of(segment), bytes.end - start);
         let mut scanner = segment.check_towards(offset, trusted.as_ref(), extent, length)?;
-        while scanner.position() < bytes.end && scanner.next_or_fail()?.is_some() {}
+        scanner.check_up_to(bytes.end)?;
         // The walk ends at damage that another reader has reported since the range was found.
-        if found.is_some() && scanner.position() < bytes.end {
+        if !bytes.is_empty() && scanner.position() < bytes.end {
             return Err(ScanError::Unsound);
         }
         let checked = Stretch {
@@ -81,7 +92,7 @@ impl UnifiedLog {
             offsets: trusted.map_or(offset, |it| it.offsets.end)..scanner.next_offset(),
         };
         segment.trust(checked, now_ms);
-        Ok(found)
+        Ok(())
     }
 
     /// Makes the next read from `offset` on check its batches, even if they were only just written. That read
@@ -199,9 +210,12 @@ impl UnifiedLog {
     /// sound log answers by one load.
     #[inline]
     pub fn damage_from(&self, offset: i64) -> Option<Range<i64>> {
-        if !self.has_seen_damage.load(Ordering::Acquire) {
-            return None;
-        }
+        let has_seen_damage = self.has_seen_damage.load(Ordering::Acquire);
+        has_seen_damage.then(|| self.find_damage_from(offset))?
+    }
+
+    #[cold]
+    fn find_damage_from(&self, offset: i64) -> Option<Range<i64>> {
         // A segment lists its ranges in the order in which they were found.
         let ranges = self.damaged_ranges().into_iter().map(|range| range.offsets);
         ranges
@@ -210,6 +224,7 @@ impl UnifiedLog {
     }
 
     /// Converts a segment's error, and asks for a rebuild if the read found its indexes unusable.
+    #[inline]
     pub(super) fn after_read<T>(
         &self,
         segment: &LogSegment,

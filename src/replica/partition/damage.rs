@@ -29,9 +29,14 @@ impl Partition {
     /// is refused only while a repair is possible, which will settle that.
     #[inline]
     pub(super) fn check_lacks_nothing_at(&self, log: &UnifiedLog, offset: i64) -> Result<(), ReplicaError> {
-        if log.damage_from(offset).is_none_or(|damage| damage.start > offset) {
-            return Ok(());
+        match log.damage_from(offset) {
+            Some(damage) if damage.start <= offset => self.refuse_if_repairable(log),
+            _ => Ok(()),
         }
+    }
+
+    #[cold]
+    fn refuse_if_repairable(&self, log: &UnifiedLog) -> Result<(), ReplicaError> {
         self.list_for_check();
         let state = self.state();
         let needed = state.effective_min_isr(log.min_insync_replicas());

@@ -175,31 +175,30 @@ impl Partition {
 
     /// A consumer that names its rack stays with the follower to which it was sent for five minutes, unless
     /// it gets an error. So a follower that gets no new records must give it one.
+    #[inline]
     fn state_for_fetch(
         &self,
         params: &FetchParams,
         request: &FetchPartition,
     ) -> Result<MutexGuard<'_, PartitionState>, ReplicaError> {
         let needs_leader = params.is_from_follower() || !params.allow_follower;
-        let (state, node_id) = (
-            self.checked_state(request.current_leader_epoch, needs_leader)?,
-            self.context.node_id,
-        );
-        let has_dropped_out = || {
-            // On a full disk, a replica outside the ISR has nothing to withdraw from, and one within it may
-            // be unable to store the metadata that confirms its withdrawal.
-            let (is_in_isr, is_full) = (
-                state.isr().contains(&node_id),
-                self.log.load().is_directory_full(),
-            );
-            state.is_withdrawn(node_id)
-                || (!is_in_isr && (is_full || self.context.config.has_follower_reads))
-                || (is_full && self.handover.lock().wants_to_be_withdrawn())
-        };
-        if !state.is_leader() && params.replica_id == FetchParams::ORDINARY_CONSUMER_ID && has_dropped_out() {
+        let state = self.checked_state(request.current_leader_epoch, needs_leader)?;
+        let is_consumer = params.replica_id == FetchParams::ORDINARY_CONSUMER_ID;
+        if !state.is_leader() && is_consumer && self.has_dropped_out(&state) {
             return Err(self.not_leader());
         }
         Ok(state)
+    }
+
+    /// On a full disk, a replica outside the ISR has nothing to withdraw from, and one within it may be
+    /// unable to store the metadata that confirms its withdrawal.
+    fn has_dropped_out(&self, state: &PartitionState) -> bool {
+        let node_id = self.context.node_id;
+        let is_in_isr = state.isr().contains(&node_id);
+        let is_full = self.log.load().is_directory_full();
+        state.is_withdrawn(node_id)
+            || (!is_in_isr && (is_full || self.context.config.has_follower_reads))
+            || (is_full && self.handover.lock().wants_to_be_withdrawn())
     }
 
     fn preferred_read_replica(
