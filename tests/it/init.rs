@@ -354,11 +354,20 @@ fn one_node_serves_an_application_and_founds_only_once() {
     desk.run(&format!(
         "kavka configs {AS_ADMIN} --alter --user app --add-config-file c/user-app/scram.properties"
     ));
-    desk.run(&format!("kavka topics {AS_ADMIN} --create --topic _schemas"));
+    desk.run(&format!(
+        "kavka topics {AS_ADMIN} --create --topic _schemas --config cleanup.policy=compact"
+    ));
     desk.fails(
         &format!("kavka topics {AS_ADMIN} --delete --topic _schemas"),
         "kavka.protected.topics",
     );
+    for command in [
+        "topics --create --topic __debezium-heartbeat",
+        "configs --alter --broker-defaults --add-config log.retention.ms=86400000",
+        "topics --delete --topic __debezium-heartbeat",
+    ] {
+        desk.run(&format!("kavka {command} {AS_ADMIN}"));
+    }
     desk.fails(
         "kavka topics --command-config c/user-app/java.properties --create --topic t",
         "Authorization failed",

@@ -6,6 +6,8 @@ use base64::engine::general_purpose::STANDARD;
 use super::layout::PlannedNode;
 use super::roster::Roster;
 use crate::first_start::is_loopback;
+use kavka_cluster_client::internal_retention::GUARDED;
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use kavka_security::sasl::scram::{MIN_ITERATIONS, ScramMechanism};
 
 pub(super) const PERMIT_FILE: &str = "founding-permit";
@@ -185,11 +187,13 @@ kavka.console.broker.listener.name=EXTERNAL
 
 fn topics(replicas: usize) -> String {
     let minimum = if replicas < 3 { 1 } else { 2 };
+    // A prefix such as `__*` would also lock the topics of Debezium and Cruise Control.
+    let protected = GUARDED.map(|(name, _)| name).join(",");
     let mut text = format!(
         "# What no ACL allows is denied. Not even a super user can delete or shorten the internal topics.
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:admin;User:kavka-node
-kavka.protected.topics=__*,_schemas,_kavka_mirrors
+kavka.protected.topics={protected},{REMOTE_LOG_METADATA_TOPIC}
 
 # The internal topics get these numbers too. Once the cluster has run, only `kavka configs` changes the minimum.
 default.replication.factor={replicas}
