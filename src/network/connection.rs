@@ -125,7 +125,7 @@ pub struct ServedConnection {
     pub reader: FrameReader,
     /// Counts the bytes read and written, for the idle timeout.
     pub bytes_moved: Arc<AtomicU64>,
-    /// This connection's share of the memory for large requests, which decides whom a full node evicts.
+    /// This connection's share of the memory for requests, which decides whom a full node evicts.
     pub request_bytes: RequestBytes,
     pub handler: Arc<dyn RequestHandler>,
     pub metrics: Option<Arc<RequestMetrics>>,
@@ -320,15 +320,18 @@ impl ServedConnection {
             dispatcher.last_context = LastContext::counting_in(self.tally.clone());
             return self.log_in(Some(bytes)).await;
         }
-        self.request_bytes.set_complete(bytes.len());
+        self.request_bytes
+            .set_complete(bytes.len() + self.reader.held_bytes());
         let mut timed = self.metrics.is_some().then(|| TimedRequest::new(&bytes, arrived));
         // The watch ends a waiting fetch, join or sync without an answer if the peer closes the connection.
         let watch = PeerWatch::of(&self.context, &bytes);
         let answer = self
             .run_first_stage(dispatcher, &watch, bytes, timed.as_mut(), pending)
             .await?;
+        // An answer that still waits keeps no part of its request. What was read behind it stays counted.
         drop(memory);
         self.request_bytes.release();
+        self.reader.count_partial(&mut self.request_bytes);
         // If the client is above a quota, the handler has left a mute: the time for which nothing is read.
         let mute = self.context.mute.lock().take();
         let Some(answer) = answer else {

@@ -5,11 +5,12 @@
 //! | `max.connections.per.ip` | The new connection is closed. |
 //! | `max.connections` | The new connection waits. A protected one evicts the least recently used instead. |
 //! | file descriptors | The least recently used connection is evicted, so that logs can still open files. |
-//! | request memory | The oldest partial request is evicted, or else the largest complete one. |
+//! | half of the request memory | A large request stays in its socket, but only for [`ROOM_WAIT_MAX`]. |
+//! | request memory | The oldest large partial request is evicted, or else the largest request. |
 //!
 //! An evicted connection is told to close. A partial request is still being read, and a complete one is being
-//! handled. Kafka lacks the last two limits. If descriptors run out while many connections are still logging
-//! in, the oldest unfinished login is evicted first, even if its connection is protected.
+//! handled. Kafka lacks the last three limits. If descriptors run out while many connections are still
+//! logging in, the oldest unfinished login is evicted first, even if its connection is protected.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -20,22 +21,28 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::{Instant, timeout};
 
 use super::NetworkError;
 use super::host_overrides::{HostOverrides, LookUp, ask_system};
 
 /// Unfinished logins may keep an eighth of the descriptors, so that on a full node they can still finish.
 const LOGINS_SHARE: usize = 8;
+/// Those who hold the room may never finish, or may wait for this very request, as in a rebalance.
+const ROOM_WAIT_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub struct ConnectionQuota {
     /// The number of connections for which the process has descriptors.
     open_max: usize,
-    /// The bytes of all large requests that are being read or handled.
+    /// The bytes of all requests that are being read or handled, without the smallest.
     request_bytes: AtomicUsize,
     request_bytes_max: usize,
+    /// Large requests take turns at half of the memory, so that busy producers wait instead of being evicted.
+    /// A permit is a byte. The other half is for smaller requests, and for those that outgrow their room.
+    room: Semaphore,
+    room_max: usize,
     state: Mutex<OpenConnections>,
     slot_freed: Notify,
 }
@@ -79,12 +86,12 @@ struct OpenConnections {
     leaving: HashMap<u64, Arc<Usage>>,
 }
 
-/// Orders the large requests for eviction, the lowest first: partial ones from oldest to newest, then
-/// complete ones from largest to smallest.
+/// Orders the requests for eviction, the lowest first: large partial ones from oldest to newest, then the
+/// others from largest to smallest. So a waiting JoinGroup is not evicted for other clients' megabytes.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum RequestRank {
     Partial { began: Instant },
-    Complete { bytes: Reverse<usize>, began: Instant },
+    Other { bytes: Reverse<usize>, began: Instant },
 }
 
 /// What the quota knows about a connection when it chooses one to evict.
@@ -93,7 +100,7 @@ pub struct Usage {
     opened: Instant,
     /// Nanoseconds after `opened`.
     last_used: AtomicU64,
-    /// The bytes of the current large request. It began `request_began` nanoseconds after `opened`.
+    /// The bytes of the current request. It began `request_began` nanoseconds after `opened`.
     request_bytes: AtomicUsize,
     request_began: AtomicU64,
     request_is_complete: AtomicBool,
@@ -138,16 +145,16 @@ impl Usage {
         self.opened + Duration::from_nanos(self.last_used.load(Ordering::Relaxed))
     }
 
-    /// Returns `None` if the connection is not evicted for memory: it is protected or has no large request.
+    /// Returns `None` if the connection is not evicted for memory: it is protected or has no counted request.
     fn rank(&self) -> Option<RequestRank> {
         let bytes = self.request_bytes.load(Ordering::Relaxed);
         if bytes == 0 || self.is_protected {
             return None;
         }
         let began = self.opened + Duration::from_nanos(self.request_began.load(Ordering::Relaxed));
-        if self.request_is_complete.load(Ordering::Relaxed) {
+        if self.request_is_complete.load(Ordering::Relaxed) || bytes < RequestBytes::LARGE {
             let bytes = Reverse(bytes);
-            Some(RequestRank::Complete { bytes, began })
+            Some(RequestRank::Other { bytes, began })
         } else {
             Some(RequestRank::Partial { began })
         }
@@ -175,34 +182,73 @@ pub struct RequestBytes {
     quota: Arc<ConnectionQuota>,
     usage: Option<Arc<Usage>>,
     bytes: usize,
+    /// The permits that it has taken of `ConnectionQuota::room`.
+    room: usize,
 }
 
 impl RequestBytes {
-    /// Smaller partial requests are not counted, because even all of them together take little memory. The
-    /// caller of `set_partial` applies this threshold.
+    /// From this size on, a request needs room before it is read.
     pub const LARGE: usize = 64 * 1024;
-    /// The threshold for complete requests. It is higher so that a waiting JoinGroup or a follower's fetch is
-    /// not evicted for other clients' megabytes.
-    const LARGE_AND_COMPLETE: usize = 256 * 1024;
+    /// A smaller request takes hardly more than its connection, and is not worth a write to a shared counter.
+    const COUNTED_FROM: usize = 8 * 1024;
+
+    /// False if a request whose buffer has `bytes` would have to wait.
+    pub(super) fn has_room(&self, bytes: usize) -> bool {
+        let wanted = self.room_for(bytes);
+        wanted == 0 || self.quota.room.available_permits() >= wanted as usize
+    }
+
+    /// Takes the room for a buffer of `bytes` until [`Self::release`], unless that would have to wait.
+    pub(super) fn try_take_room(&mut self, bytes: usize) -> bool {
+        let wanted = self.room_for(bytes);
+        if wanted > 0 {
+            let Ok(permits) = self.quota.room.try_acquire_many(wanted) else {
+                return false;
+            };
+            permits.forget();
+            self.room += wanted as usize;
+        }
+        true
+    }
+
+    /// After [`ROOM_WAIT_MAX`] the request goes on without room, and a client that has been sending one
+    /// request for all that time is evicted. Cancel-safe.
+    pub(super) async fn wait_for_room(&mut self, bytes: usize) {
+        let (wanted, began) = (self.room_for(bytes), Instant::now());
+        match timeout(ROOM_WAIT_MAX, self.quota.room.acquire_many(wanted)).await {
+            Ok(Ok(permits)) => {
+                permits.forget();
+                self.room += wanted as usize;
+            }
+            _ => self.quota.state.lock().evict_partial_older_than(began),
+        }
+    }
+
+    /// A protected connection never waits.
+    fn room_for(&self, bytes: usize) -> u32 {
+        if bytes < Self::LARGE || self.usage.as_ref().is_none_or(|usage| usage.is_protected) {
+            return 0;
+        }
+        u32::try_from(bytes.min(self.quota.room_max)).unwrap_or(u32::MAX)
+    }
 
     pub fn set_partial(&mut self, bytes: usize) {
         self.set(bytes, false);
     }
 
     pub fn set_complete(&mut self, bytes: usize) {
-        let counted = if bytes >= Self::LARGE_AND_COMPLETE {
-            bytes
-        } else {
-            0
-        };
-        self.set(counted, true);
+        self.set(bytes, true);
     }
 
     pub fn release(&mut self) {
         self.set(0, false);
+        if self.room > 0 {
+            self.quota.room.add_permits(std::mem::take(&mut self.room));
+        }
     }
 
     fn set(&mut self, bytes: usize, is_complete: bool) {
+        let bytes = if bytes < Self::COUNTED_FROM { 0 } else { bytes };
         let before = std::mem::replace(&mut self.bytes, bytes);
         if let Some(usage) = &self.usage {
             usage.note_request(before, bytes, is_complete);
@@ -254,6 +300,7 @@ impl ConnectionSlot {
             quota: self.quota.clone(),
             usage: self.usage(),
             bytes: 0,
+            room: 0,
         }
     }
 }
@@ -272,10 +319,13 @@ impl ConnectionQuota {
             limits: QuotaLimits::new(max_connections, per_ip_max, overrides),
             ..OpenConnections::default()
         };
+        let room_max = (request_bytes_max / 2).min(Semaphore::MAX_PERMITS);
         Ok(Arc::new(Self {
             open_max: open_max.max(1),
             request_bytes: AtomicUsize::new(0),
             request_bytes_max,
+            room: Semaphore::new(room_max),
+            room_max,
             state: Mutex::new(state),
             slot_freed: Notify::new(),
         }))
@@ -436,19 +486,31 @@ impl OpenConnections {
         }
     }
 
-    /// All large requests take `total` bytes. This evicts connections until those that stay hold at most
-    /// `max`.
+    /// All requests take `total` bytes. This evicts connections until those that stay hold at most `max`.
     fn make_room_for_requests(&mut self, total: usize, max: usize) {
         let bytes_of = |usage: &Arc<Usage>| usage.request_bytes.load(Ordering::Relaxed);
         let mut left = total.saturating_sub(self.leaving.values().map(bytes_of).sum());
         while left > max {
-            let rank = |(id, usage): (&u64, &Arc<Usage>)| usage.rank().map(|rank| (rank, *id));
-            let Some((_, id)) = self.evictable.iter().filter_map(rank).min() else {
+            let Some((_, id)) = self.lowest_request() else {
                 return;
             };
             left = left.saturating_sub(self.evictable.get(&id).map_or(0, bytes_of));
             self.evict(id);
         }
+    }
+
+    fn evict_partial_older_than(&mut self, time: Instant) {
+        if let Some((RequestRank::Partial { began }, id)) = self.lowest_request()
+            && began < time
+        {
+            self.evict(id);
+        }
+    }
+
+    /// The request that is evicted first, and the id of its connection.
+    fn lowest_request(&self) -> Option<(RequestRank, u64)> {
+        let rank = |(id, usage): (&u64, &Arc<Usage>)| usage.rank().map(|rank| (rank, *id));
+        self.evictable.iter().filter_map(rank).min()
     }
 
     fn evict(&mut self, id: u64) {

@@ -178,11 +178,10 @@ async fn many_unfinished_logins_lose_their_descriptors_before_clients_that_have_
     }
 }
 
-/// Requests that come make room before those that are handled, whose answers may take long; smaller ones of
-/// these never do.
+/// Requests that come make room before those that are handled, whose answers may take long.
 #[tokio::test(start_paused = true)]
 async fn requests_that_come_make_room_before_those_that_wait_for_their_answer() {
-    let quota = ConnectionQuota::new(i32::MAX, i32::MAX, "", usize::MAX, 1_000_000).unwrap();
+    let quota = ConnectionQuota::new(i32::MAX, i32::MAX, "", usize::MAX, 1_200_000).unwrap();
     let mut slots = Vec::new();
     for (is_whole, bytes) in [
         (true, 200_000),
@@ -207,11 +206,7 @@ async fn requests_that_come_make_room_before_those_that_wait_for_their_answer() 
         };
         slots.iter().map(is_leaving).collect::<Vec<bool>>()
     };
-    assert_eq!(
-        quota.request_bytes(),
-        950_000,
-        "the smallest that is whole is not counted"
-    );
+    assert_eq!(quota.request_bytes(), 1_150_000);
     let protected = quota.admit(ip("127.0.0.1"), true).await.unwrap();
     let mut held = protected.request_bytes();
     held.set_partial(100_000);
@@ -220,6 +215,34 @@ async fn requests_that_come_make_room_before_those_that_wait_for_their_answer() 
     assert_eq!(leaving(), [false, false, false, true, true]);
     held.set_partial(400_000);
     assert_eq!(leaving(), [false, false, true, true, true], "the largest");
-    held.set_partial(2_000_000);
+    held.set_partial(900_000);
     assert_eq!(leaving(), [false, true, true, true, true]);
+    held.set_partial(2_000_000);
+    assert_eq!(leaving(), [true; 5]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_request_waits_for_room_and_evicts_only_a_client_that_has_stalled() {
+    let quota = ConnectionQuota::new(i32::MAX, i32::MAX, "", usize::MAX, 1_000_000).unwrap();
+    let admit = async |is_protected| quota.admit(ip("127.0.0.1"), is_protected).await.unwrap();
+    let slots = [admit(false).await, admit(false).await, admit(true).await];
+    let [mut first, mut second, mut protected] = slots.each_ref().map(ConnectionSlot::request_bytes);
+    let leaving = || Vec::from_iter(quota.state.lock().leaving.keys().copied());
+    assert!(first.try_take_room(400_000));
+    assert!(!second.has_room(400_000) && !second.try_take_room(400_000));
+    assert!(protected.try_take_room(400_000));
+
+    let began = Instant::now();
+    tokio::join!(biased; second.wait_for_room(400_000), async { first.release() });
+    assert_eq!(began.elapsed(), Duration::ZERO);
+
+    second.set_complete(400_000);
+    first.wait_for_room(400_000).await;
+    assert!(began.elapsed() >= ROOM_WAIT_MAX && leaving().is_empty());
+
+    second.set_partial(400_000);
+    first.wait_for_room(400_000).await;
+    assert_eq!(leaving(), [1]);
+    drop(second);
+    assert!(first.try_take_room(500_000));
 }

@@ -1,7 +1,8 @@
 //! Reads frames from a socket. A frame is a size of four bytes and a request, and ends up in one buffer.
 //!
 //! Small reads go through the stack, so an idle connection holds no buffer. After a large frame, the next one
-//! is read straight into a buffer of the same size, so that one call usually gets all of it.
+//! is read straight into a buffer of the same size, so that one call usually gets all of it. That is done
+//! only for a request that may begin at once. One that has to wait stays in the socket.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -43,6 +44,10 @@ fn other_protocol(size: i32) -> &'static str {
         b"PROX" | b"\r\n\r\n" => "; a load balancer sends the PROXY protocol, which Kafka does not accept",
         _ => "",
     }
+}
+
+fn first_buffer(frame_size: usize) -> usize {
+    frame_size.min(FIRST_BUFFER_MAX)
 }
 
 /// Memory for requests over all connections (`queued.max.request.bytes`).
@@ -102,6 +107,9 @@ pub struct FrameBuffer {
     max_size: usize,
     /// Bytes that were read but belong to no frame yet.
     ahead: BytesMut,
+    /// How much the last read of a guessed size has put into `ahead`. All of it stays in memory until `ahead`
+    /// is empty.
+    guessed_bytes: usize,
     partial: Option<PartialFrame>,
     /// The size of the last frame that has begun.
     last_size: usize,
@@ -120,6 +128,7 @@ impl FrameBuffer {
         Self {
             max_size,
             ahead: BytesMut::new(),
+            guessed_bytes: 0,
             partial: None,
             last_size: 0,
             buffers: Arc::new(buffers),
@@ -141,6 +150,13 @@ impl FrameBuffer {
             }),
             Ok(bytes) => Ok(Some(bytes)),
         }
+    }
+
+    /// Like [`Self::next_size`], but a large frame must have sent more than its size. A half-open connection
+    /// then takes no memory from others.
+    fn size_to_begin(&self) -> Result<Option<usize>, FrameError> {
+        let has_start = |size: &usize| *size < RequestBytes::LARGE || self.ahead.len() >= SMALL_READ;
+        Ok(self.next_size()?.filter(has_start))
     }
 
     /// Begins the frame whose size [`Self::next_size`] has returned.
@@ -185,6 +201,7 @@ impl FrameBuffer {
     }
 
     fn release_read_ahead(&mut self) {
+        self.guessed_bytes = 0;
         self.buffers.give_back(std::mem::take(&mut self.ahead));
     }
 
@@ -199,8 +216,10 @@ impl FrameBuffer {
         })
     }
 
-    fn partial_bytes(&self) -> usize {
-        self.partial.as_ref().map_or(0, |partial| partial.buffer.len())
+    /// A first buffer counts in full, because the allocator and the pool reuse pages that are resident.
+    fn held_bytes(&self) -> usize {
+        let of_partial = |partial: &PartialFrame| partial.buffer.len().max(first_buffer(partial.size));
+        self.partial.as_ref().map_or(0, of_partial) + self.guessed_bytes
     }
 
     /// Adds bytes that were read elsewhere.
@@ -213,12 +232,12 @@ impl FrameBuffer {
         self.ahead.extend_from_slice(bytes);
     }
 
-    /// Reads once without waiting. With `may_guess_size`, a buffer of the last frame's size is used before
-    /// the size of the next is known.
-    fn read(&mut self, stream: &Socket, may_guess_size: bool) -> io::Result<usize> {
+    /// Reads once without waiting. If `may_guess` allows the last frame's size, a buffer of that size is used
+    /// before the size of the next is known.
+    fn read(&mut self, stream: &Socket, may_guess: impl FnOnce(usize) -> bool) -> io::Result<usize> {
         let Some(partial) = &mut self.partial else {
-            let guess = SIZE_PREFIX + self.last_size.min(FIRST_BUFFER_MAX);
-            if may_guess_size && guess > SMALL_READ && self.ahead.is_empty() {
+            let guess = SIZE_PREFIX + first_buffer(self.last_size);
+            if guess > SMALL_READ && self.ahead.is_empty() && may_guess(guess) {
                 return self.read_into_new_buffer(stream, guess);
             }
             return self.read_through_stack(stream);
@@ -234,6 +253,7 @@ impl FrameBuffer {
     fn read_into_new_buffer(&mut self, stream: &Socket, size: usize) -> io::Result<usize> {
         self.ahead = self.buffers.take(size);
         let result = stream.try_read_buf(&mut self.ahead, size);
+        self.guessed_bytes = self.ahead.len();
         if self.ahead.is_empty() {
             self.release_read_ahead();
         }
@@ -270,7 +290,7 @@ impl FrameReader {
         self.bytes_moved.clone()
     }
 
-    /// Returns the next frame, or `None` when the peer has closed, even within a frame. The bytes of a large
+    /// Returns the next frame, or `None` when the peer has closed, even within a frame. The bytes of a
     /// partial frame are counted in `held`, this connection's share of the memory for requests. Cancel-safe.
     pub async fn next(
         &mut self,
@@ -290,11 +310,16 @@ impl FrameReader {
         held: &mut RequestBytes,
     ) -> Result<Option<Frame>, FrameError> {
         loop {
-            if let Some(size) = self.buffer.next_size()? {
+            if let Some(size) = self.buffer.size_to_begin()? {
                 if !may_begin() {
+                    self.count_partial(held);
                     return std::future::pending().await;
                 }
                 let memory = self.memory.reserve(size).await;
+                if !held.try_take_room(first_buffer(size)) {
+                    self.count_partial(held);
+                    Box::pin(held.wait_for_room(first_buffer(size))).await;
+                }
                 self.buffer.begin(size, memory);
             }
             if let Some(frame) = self.buffer.finished() {
@@ -303,7 +328,7 @@ impl FrameReader {
             // The wait may be long, so the memory is counted first.
             self.count_partial(held);
             stream.readable_for_one_task().await?;
-            if self.read(stream)? == Some(0) {
+            if self.read(stream, |guess| held.has_room(guess) && may_begin())? == Some(0) {
                 return Ok(None);
             }
         }
@@ -320,7 +345,7 @@ impl FrameReader {
                 return Ok(Some(size));
             }
             stream.readable().await?;
-            if self.read(stream)? == Some(0) {
+            if self.read(stream, |_| false)? == Some(0) {
                 return Ok(None);
             }
         }
@@ -332,39 +357,44 @@ impl FrameReader {
         self.buffer.begin(size, None);
     }
 
-    fn count_partial(&self, held: &mut RequestBytes) {
-        let partial_bytes = self.buffer.partial_bytes();
-        if partial_bytes >= RequestBytes::LARGE {
-            held.set_partial(partial_bytes);
-        }
+    /// The memory of what has been read and not returned as a frame.
+    pub(super) fn held_bytes(&self) -> usize {
+        self.buffer.held_bytes()
+    }
+
+    pub(super) fn count_partial(&self, held: &mut RequestBytes) {
+        held.set_partial(self.held_bytes());
     }
 
     /// Like [`Self::next`], but never waits. Errors and the end of the stream are left for `next` to report.
     pub fn next_if_arrived(&mut self, stream: &Socket, held: &mut RequestBytes) -> Option<Frame> {
-        let frame = self.take_if_arrived(stream);
+        let frame = self.take_if_arrived(stream, held);
         if frame.is_none() {
             self.count_partial(held);
         }
         frame
     }
 
-    fn take_if_arrived(&mut self, stream: &Socket) -> Option<Frame> {
+    fn take_if_arrived(&mut self, stream: &Socket, held: &mut RequestBytes) -> Option<Frame> {
         // Under a limit, a frame may have to wait for its memory.
         if self.memory.is_limited() {
             return None;
         }
         loop {
             // `next` reports an invalid size, after the pending answers have been sent.
-            let Ok(size) = self.buffer.next_size() else {
+            let Ok(size) = self.buffer.size_to_begin() else {
                 return None;
             };
             if let Some(size) = size {
+                if !held.try_take_room(first_buffer(size)) {
+                    return None;
+                }
                 self.buffer.begin(size, None);
             }
             if let Some(frame) = self.buffer.finished() {
                 return Some(frame);
             }
-            match self.read(stream) {
+            match self.read(stream, |guess| held.has_room(guess)) {
                 Ok(Some(1..)) => {}
                 Ok(_) | Err(_) => return None,
             }
@@ -372,10 +402,14 @@ impl FrameReader {
     }
 
     /// Returns the number of bytes read. That is 0 if the peer has closed, and `None` if nothing has arrived.
-    fn read(&mut self, stream: &Socket) -> Result<Option<usize>, FrameError> {
+    fn read(
+        &mut self,
+        stream: &Socket,
+        may_guess: impl FnOnce(usize) -> bool,
+    ) -> Result<Option<usize>, FrameError> {
         // Under a limit, no large buffer is taken before its memory is reserved.
-        let may_guess_size = !self.memory.is_limited();
-        match self.buffer.read(stream, may_guess_size) {
+        let is_limited = self.memory.is_limited();
+        match self.buffer.read(stream, |guess| !is_limited && may_guess(guess)) {
             Ok(count) => {
                 self.bytes_moved.fetch_add(count as u64, Ordering::Relaxed);
                 Ok(Some(count))

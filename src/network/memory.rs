@@ -2,17 +2,15 @@
 
 use kavka_io::memory::usable_bytes;
 
-const SHARE: u64 = 4;
-
-/// A quarter of the memory that the process may use, but at least room for two of the largest requests.
+/// A quarter of the memory that the process may use. If two of the largest requests need more, it is up to a
+/// half, because the node needs the rest to go on.
 pub fn request_bytes_max(largest_request: usize) -> usize {
     share_of(usable_bytes(), largest_request)
 }
 
 fn share_of(usable: u64, largest_request: usize) -> usize {
-    usize::try_from(usable / SHARE)
-        .unwrap_or(usize::MAX)
-        .max(largest_request.saturating_mul(2))
+    let usable = usize::try_from(usable).unwrap_or(usize::MAX);
+    largest_request.saturating_mul(2).clamp(usable / 4, usable / 2)
 }
 
 #[cfg(test)]
@@ -20,9 +18,10 @@ mod memory_test {
     use super::*;
 
     #[test]
-    fn share_is_a_quarter_of_the_memory_with_room_for_two_requests() {
+    fn share_is_a_quarter_of_the_memory_or_up_to_a_half_for_two_requests() {
         assert_eq!(share_of(1000, 10), 250);
         assert_eq!(share_of(1000, 200), 400);
+        assert_eq!(share_of(256 << 20, 100 << 20), 128 << 20);
     }
 
     #[test]

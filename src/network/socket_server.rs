@@ -57,7 +57,7 @@ pub struct NetworkConfig {
     pub inter_broker_listener_name: String,
     /// The number of connections for which the process has descriptors. The node sets it at its start.
     pub open_connections_max: usize,
-    /// The limit on all large requests that are being read or handled.
+    /// The limit on all requests that are being read or handled.
     pub request_bytes_max: usize,
     /// The ports of the listeners at an IPv6 address. A listener at `0.0.0.0` normally takes IPv6 as well,
     /// but not on one of these ports.

@@ -595,7 +595,7 @@ fn request_memory_in_use_holds_other_requests_back() {
 fn large_requests_over_the_memory_close_the_one_that_is_at_it_for_longest() {
     let node = Node::start(
         NetworkConfig {
-            request_bytes_max: 1_000_000,
+            request_bytes_max: 6_300_000,
             ..config()
         },
         Puppet::default(),
@@ -608,22 +608,51 @@ fn large_requests_over_the_memory_close_the_one_that_is_at_it_for_longest() {
         wait_until("it is read", || quota.request_bytes() == total);
         (stream, request.slice(4 + sent..))
     };
-    let (mut slowest, _) = begin(800_000, 500_000, 500_000);
-    let (mut other, rest_of_other) = begin(600_000, 400_000, 900_000);
+    let (mut slowest, _) = begin(4_000_000, 3_000_000, 3_000_000);
+    let (mut other, rest_of_other) = begin(3_000_000, 2_000_000, 5_000_000);
     // Small ones are not counted.
     let mut small = node.connect();
     send(&mut small, b"e");
     assert_eq!(receive(&mut small), b"e");
-    let (mut last, rest_of_last) = begin(300_000, 200_000, 600_000);
+    let (mut last, rest_of_last) = begin(2_500_000, 1_500_000, 3_500_000);
     assert_closed(&mut slowest);
     for (stream, rest, size) in [
-        (&mut other, rest_of_other, 600_000),
-        (&mut last, rest_of_last, 300_000),
+        (&mut other, rest_of_other, 3_000_000),
+        (&mut last, rest_of_last, 2_500_000),
     ] {
         stream.write_all(&rest).unwrap();
         assert_eq!(receive(stream).len(), size);
     }
     wait_until("all is given back", || quota.request_bytes() == 0);
+}
+
+#[test]
+fn large_requests_that_do_not_fit_together_are_read_in_turn() {
+    let config = NetworkConfig {
+        request_bytes_max: 1_000_000,
+        ..config()
+    };
+    let node = Node::start(config, Puppet::default());
+    let request = framed(&[b'e'; 300_000]);
+    let (begin, rest) = request.split_at(20_000);
+    let mut half_open = node.connect();
+    half_open.write_all(&request[..10]).unwrap();
+    let streams = Vec::from_iter((0..8).map(|_| node.connect()));
+    for mut stream in &streams {
+        stream.write_all(begin).unwrap();
+    }
+    let quota = &node.server.shared.broker_limits.quota;
+    wait_until("one is being read", || quota.request_bytes() == 300_000);
+    std::thread::scope(|scope| {
+        for mut stream in streams {
+            scope.spawn(move || {
+                stream.write_all(rest).unwrap();
+                assert_eq!(receive(&mut stream).len(), 300_000);
+            });
+        }
+    });
+    half_open.write_all(&request[10..]).unwrap();
+    assert_eq!(receive(&mut half_open).len(), 300_000);
 }
 
 /// What comes with the requests before it, too, and before anything else comes.
@@ -635,7 +664,7 @@ fn part_of_a_large_request_behind_a_small_one_is_counted() {
     let large = framed(&vec![b'e'; 400_000]);
     let (begin, rest) = large.split_at(4 + 150_000);
     stream.write_all(&[&framed(b"e")[..], begin].concat()).unwrap();
-    wait_until("it is counted", || quota.request_bytes() == 150_000);
+    wait_until("it is counted", || quota.request_bytes() == 400_000);
     assert_eq!(receive(&mut stream), b"e");
     stream.write_all(rest).unwrap();
     assert_eq!(receive(&mut stream).len(), 400_000);

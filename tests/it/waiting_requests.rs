@@ -10,6 +10,7 @@ use kavka::protocol::messages::{FindCoordinatorRequest, GroupId, JoinGroupReques
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, wait_until};
+use crate::support::process::anonymous_kib;
 use crate::support::topic::{self, FETCH, PRODUCE};
 
 const REQUEST_TIMED_OUT: i16 = 7;
@@ -52,6 +53,28 @@ fn at_most_five_produces_wait_and_none_is_begun_behind_a_late_one() {
     let mut producer = cluster.client(1);
     assert_eq!(appended_of(&cluster, &mut producer, 1), 1);
     assert_eq!(appended_of(&cluster, &mut producer, 1), 0);
+}
+
+/// The first request of each producer is in the log, and the second in the socket.
+#[test]
+fn produces_that_wait_take_no_memory() {
+    const PRODUCERS: usize = 100;
+    let mut cluster = stalled_cluster(&[]);
+    let (leader, mut other) = (cluster.node(1).process_id(), cluster.client(1));
+    let large = topic::produce_request("t", 0, -1, topic::large_batch(400_000));
+    let mut producers = Vec::from_iter((0..PRODUCERS).map(|_| cluster.client(1)));
+    let before = anonymous_kib(leader);
+    for _ in 0..2 {
+        for producer in &mut producers {
+            // This version names the topic, and its response repeats the name.
+            producer.send(9, &large);
+            other.call(PRODUCE, &produce(1));
+        }
+        // Meanwhile all that waits becomes late.
+        other.call(PRODUCE, &produce(-1).with_timeout_ms(200));
+    }
+    let grown = anonymous_kib(leader).saturating_sub(before);
+    assert!(grown < 25 * 1024, "{grown} KiB more are resident");
 }
 
 #[test]

@@ -38,7 +38,7 @@ use crate::{Answer, ApiError, Reply, RequestContext, RequestError, ResponseFrame
 use kavka_activity::clients::Access;
 use kavka_metadata::{MetadataImage, TopicImage};
 use kavka_protocol::messages::{ProduceRequest, ProduceResponse};
-use kavka_protocol::{ApiKey, ErrorCode, StrBytes};
+use kavka_protocol::{ApiKey, ErrorCode};
 use kavka_record::record_batch::{
     ATTRIBUTES_OFFSET, COMPRESSION_CODEC_MASK, LENGTH_OFFSET, TRANSACTIONAL_MASK,
 };
@@ -53,7 +53,7 @@ const ADMIN_CLIENT_ID: &str = "__admin_client";
 /// The highest id of a codec.
 const ZSTD: i16 = Compression::Zstd as i16;
 const FIRST_VERSION_WITH_ZSTD: i16 = 7;
-/// A request keeps its memory while it waits, so only small ones may wait in great numbers.
+/// Followers have to copy all that waits, so only small requests may wait in great numbers.
 const SMALL_REQUEST_BYTES_MAX: usize = 32 * 1024;
 
 pub async fn handle(
@@ -237,7 +237,7 @@ fn end_without_response(context: &RequestContext, layout: ResponseLayout, append
 }
 
 /// Checks each partition, and returns the layout of the response and the batches to append. It takes the
-/// topics out of `fields`.
+/// partitions out of `fields`.
 fn split_request(
     context: &RequestContext,
     fields: &mut ProduceFields,
@@ -260,7 +260,9 @@ fn split_request(
                 .filter_map(|(_, records)| records.as_ref());
             context.count_bytes(Access::Write, &known.name, batches.map(Bytes::len).sum());
         }
-        let mut answered = AnsweredTopic::new(std::mem::take(&mut topic.name), topic.topic_id);
+        let name = (context.api_version < FIRST_VERSION_WITH_TOPIC_IDS)
+            .then(|| writable.map_or_else(|_| topic.name.as_str().into(), |known| known.name.clone()));
+        let mut answered = AnsweredTopic::new(name, topic.topic_id);
         for (index, records) in topic.partitions.drain(..) {
             match writable {
                 Ok(known) if known.partitions.contains_key(&index) => {
@@ -285,7 +287,7 @@ struct BatchCollector<'a> {
     /// The position in `batches` for each topic id and partition index.
     batch_positions: HashMap<(Uuid, i32), usize>,
     /// The topic name, topic id and index of each partition that `refuse` has answered.
-    refused: HashSet<(StrBytes, Uuid, i32)>,
+    refused: HashSet<(Option<Arc<str>>, Uuid, i32)>,
 }
 
 impl BatchCollector<'_> {
@@ -326,7 +328,7 @@ impl BatchCollector<'_> {
         if error != ErrorCode::TopicAuthorizationFailed
             && let Some(records) = &records
         {
-            let id = TopicIdPartition::new(answered.topic_id, answered.name.as_str(), index);
+            let id = TopicIdPartition::new(answered.topic_id, answered.name_or_empty(), index);
             self.context
                 .broker
                 .replica_manager

@@ -2,8 +2,12 @@
 //!
 //! `ResponseLayout::response` builds the generated `ProduceResponse`. For speed, `encode_success` writes the
 //! bytes of a response without errors by hand instead. A test compares the two for every version.
+//!
+//! Nothing here may keep a slice of the request. A response waits for the replicas after its request has left
+//! the limits on memory, and one slice would keep all the records alive.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use bytes::BufMut;
 use smallvec::SmallVec;
@@ -43,18 +47,23 @@ pub(super) enum PartitionOutcome {
 }
 
 pub(super) struct AnsweredTopic {
-    pub name: StrBytes,
+    /// `None` if the request names the topic by its id.
+    pub name: Option<Arc<str>>,
     pub topic_id: Uuid,
     pub outcomes: SmallVec<[PartitionOutcome; 1]>,
 }
 
 impl AnsweredTopic {
-    pub(super) fn new(name: StrBytes, topic_id: Uuid) -> Self {
+    pub(super) fn new(name: Option<Arc<str>>, topic_id: Uuid) -> Self {
         Self {
             name,
             topic_id,
             outcomes: SmallVec::new(),
         }
+    }
+
+    pub(super) fn name_or_empty(&self) -> &str {
+        self.name.as_deref().unwrap_or("")
     }
 }
 
@@ -121,7 +130,7 @@ impl ResponseLayout {
         for topic in &self.topics {
             match version >= FIRST_VERSION_WITH_TOPIC_IDS {
                 true => out.bytes.put_slice(topic.topic_id.as_bytes()),
-                false => out.string(&topic.name),
+                false => out.string(topic.name_or_empty()),
             }
             out.length(topic.outcomes.len());
             for outcome in &topic.outcomes {
@@ -152,7 +161,7 @@ impl ResponseLayout {
         let mut response = ProduceResponse::default();
         for answered in self.topics {
             let mut topic = TopicProduceResponse::default();
-            topic.name = TopicName(answered.name);
+            topic.name = copied_name(answered.name_or_empty());
             topic.topic_id = answered.topic_id;
             for outcome in answered.outcomes {
                 let partition = match outcome {
@@ -174,6 +183,10 @@ impl ResponseLayout {
         }
         response
     }
+}
+
+fn copied_name(name: &str) -> TopicName {
+    TopicName(StrBytes::from_string(name.to_owned()))
 }
 
 fn write_success(out: &mut MessageWriter, version: i16, index: i32, result: &AppendResult) {
@@ -254,7 +267,7 @@ impl ErrorResponse<ProduceRequest> for ProduceResponse {
         let mut response = Self::default();
         for requested in &request.topic_data {
             let mut topic = TopicProduceResponse::default();
-            topic.name = requested.name.clone();
+            topic.name = copied_name(&requested.name);
             topic.topic_id = requested.topic_id;
             for requested in &requested.partition_data {
                 let message = error.message.as_deref();

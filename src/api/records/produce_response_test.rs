@@ -20,7 +20,7 @@ type Successes = Vec<(i32, i64, i64, i64)>;
 fn answered(topics: &[(String, u128, Successes)]) -> (ResponseLayout, Vec<(TopicIdPartition, AppendResult)>) {
     let (mut layout, mut results) = (ResponseLayout::default(), Vec::new());
     for (name, id, partitions) in topics {
-        let mut topic = AnsweredTopic::new(StrBytes::from_string(name.clone()), Uuid::from_u128(*id));
+        let mut topic = AnsweredTopic::new(Some(name.as_str().into()), Uuid::from_u128(*id));
         for &(index, base_offset, log_append_time_ms, log_start_offset) in partitions {
             topic.outcomes.push(PartitionOutcome::Appended(index));
             let result = AppendResult {

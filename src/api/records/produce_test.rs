@@ -1,6 +1,7 @@
 //! What `ProduceRequest.validateRecords` lets through, and what it answers to the rest.
 
 use super::*;
+use kavka_protocol::StrBytes;
 use kavka_record::{BatchBuilder, BatchOptions};
 
 fn batch() -> Vec<u8> {
