@@ -5,6 +5,9 @@
 //! wait in a queue, `pending`, which also limits how far the connection works ahead. Small answers are held
 //! back while requests that have already arrived are handled, and then leave by one write.
 //!
+//! Connections take turns by time. A turn is one poll of the connection's task, and no request begins once it
+//! has lasted [`TURN_MAX`]. tokio's own budget is not enough, because it counts operations and not their cost.
+//!
 //! A client that does not read its answers is not read from either. An idle connection holds no buffer.
 
 use std::collections::VecDeque;
@@ -13,8 +16,8 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::Poll;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -47,6 +50,9 @@ pub const PENDING_ANSWERS_MAX: usize = 128;
 
 /// Small answers are held back for at most this many bytes of further requests.
 const REQUEST_BYTES_TOGETHER_MAX: usize = 512 * 1024;
+
+/// This is enough for the small produces that a client has in flight, and long beside the cost of a yield.
+const TURN_MAX: Duration = Duration::from_micros(200);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectionEnd {
@@ -194,6 +200,7 @@ impl ServedConnection {
         }));
         let end = tokio::select! {
             biased;
+            never = activity.note_turns() => never,
             end = self.serve_and_finish(&activity, &mut pending) => end,
             // `Seldom` polls its future only when that one was woken, and not at each wake-up of this task.
             end = Seldom::new(interrupted) => end,
@@ -273,9 +280,12 @@ impl ServedConnection {
             last_context: LastContext::counting_in(self.tally.clone()),
         };
         loop {
-            self.handle_arrived_requests(&mut dispatcher, pending, activity.last())
+            self.handle_arrived_requests(&mut dispatcher, pending, activity)
                 .await?;
             self.write_ready(pending).await?;
+            if activity.is_turn_over() && self.has_unread_bytes() {
+                tokio::task::yield_now().await;
+            }
             // No further request begins while the queue is full, or once its oldest answer has waited
             // unusually long. An answer can become late during the wait below, so `is_timely` is a function,
             // which the reader calls when the next request arrives.
@@ -299,6 +309,13 @@ impl ServedConnection {
                 }
             }
         }
+    }
+
+    /// Without any, the turn ends by itself, which saves the system call of a yield. The next wait for the
+    /// socket replaces the waker that this leaves there.
+    fn has_unread_bytes(&self) -> bool {
+        let context = &mut Context::from_waker(Waker::noop());
+        self.reader.is_amid_frame() || pin!(self.stream.readable_for_one_task()).poll(context).is_ready()
     }
 
     /// Handles a request up to the end of its first stage, and queues its answer.
@@ -427,15 +444,16 @@ impl ServedConnection {
         &mut self,
         dispatcher: &mut Dispatcher<'_>,
         pending: &mut PendingAnswers,
-        now: Instant,
+        activity: &Activity,
     ) -> Result<(), ConnectionEnd> {
         let mut bytes = 0;
-        while bytes < REQUEST_BYTES_TOGETHER_MAX && pending.may_be_held_back() {
+        while bytes < REQUEST_BYTES_TOGETHER_MAX && pending.may_be_held_back() && !activity.is_turn_over() {
             let Some(frame) = self.reader.next_if_arrived(&self.stream, &mut self.request_bytes) else {
                 break;
             };
             bytes += frame.bytes.len();
-            self.handle(dispatcher, frame, pending, now).await?;
+            self.handle(dispatcher, frame, pending, activity.last()).await?;
+            activity.touch();
         }
         Ok(())
     }
@@ -504,11 +522,18 @@ impl ServedConnection {
 }
 
 /// Tracks the last traffic for `connections.max.idle.ms`. As in Kafka, a connection is idle even while a
-/// request waits or the peer does not read its answer.
+/// request waits or the peer does not read its answer. The same readings of the clock measure the turns.
 struct Activity {
-    last: Mutex<Instant>,
+    times: Mutex<ActivityTimes>,
+    /// True from the start of a turn until its first traffic.
+    is_new_turn: AtomicBool,
     bytes_moved: Arc<AtomicU64>,
     usage: Option<Arc<Usage>>,
+}
+
+struct ActivityTimes {
+    first_of_turn: Instant,
+    last: Instant,
 }
 
 impl Activity {
@@ -517,8 +542,13 @@ impl Activity {
     const SLEEP_MIN: Duration = Duration::from_millis(10);
 
     fn new(bytes_moved: Arc<AtomicU64>, usage: Option<Arc<Usage>>) -> Self {
+        let now = Instant::now();
         Self {
-            last: Mutex::new(Instant::now()),
+            times: Mutex::new(ActivityTimes {
+                first_of_turn: now,
+                last: now,
+            }),
+            is_new_turn: AtomicBool::new(true),
             bytes_moved,
             usage,
         }
@@ -526,14 +556,32 @@ impl Activity {
 
     fn touch(&self) {
         let now = Instant::now();
-        *self.last.lock() = now;
+        let mut times = self.times.lock();
+        times.last = now;
+        if self.is_new_turn.load(Ordering::Relaxed) {
+            self.is_new_turn.store(false, Ordering::Relaxed);
+            times.first_of_turn = now;
+        }
         if let Some(usage) = &self.usage {
             usage.touch(now);
         }
     }
 
     fn last(&self) -> Instant {
-        *self.last.lock()
+        self.times.lock().last
+    }
+
+    /// Never ends. The task must poll this first whenever it runs.
+    fn note_turns(&self) -> impl Future<Output = ConnectionEnd> {
+        poll_fn(|_| {
+            self.is_new_turn.store(true, Ordering::Relaxed);
+            Poll::Pending
+        })
+    }
+
+    fn is_turn_over(&self) -> bool {
+        let times = self.times.lock();
+        !self.is_new_turn.load(Ordering::Relaxed) && times.last - times.first_of_turn >= TURN_MAX
     }
 
     fn elapsed(&self) -> Duration {

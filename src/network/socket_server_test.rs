@@ -14,7 +14,7 @@ use kavka_io::disk::{Disk, DiskFile, FileSlice, OpenMode, SystemDisk};
 use kavka_io::stalling_disk::{StallingCall, StallingDisk};
 
 /// Answers by the first byte of a request: `e`cho, `l`ater (when `release` says), `n`othing, `f`ile, a
-/// `g`reat file, `b`ad, `p`anic.
+/// `g`reat file, `s`lowly, `b`ad, `p`anic.
 #[derive(Default)]
 struct Puppet {
     later: Mutex<Vec<oneshot::Sender<()>>>,
@@ -43,6 +43,10 @@ impl Puppet {
         match frame.first() {
             Some(b'e') => Ok(Answer::Ready(ResponseFrame::from_bytes(framed(&frame)))),
             Some(b'n') => Ok(Answer::Nothing),
+            Some(b's') => {
+                std::thread::sleep(Duration::from_millis(1));
+                Ok(Answer::Ready(ResponseFrame::from_bytes(framed(&frame))))
+            }
             Some(b'l') => {
                 let (sender, receiver) = oneshot::channel();
                 self.later.lock().unwrap().push(sender);
@@ -222,6 +226,28 @@ fn requests_in_one_write_are_answered_in_order() {
     for number in 0..500 {
         assert_eq!(receive(&mut stream), format!("e{number}").into_bytes());
     }
+}
+
+#[test]
+fn quiet_client_waits_for_few_requests_of_those_that_pipeline() {
+    let node = Node::start(config(), Puppet::default());
+    let mut busy = Vec::from_iter((0..4).map(|_| node.connect()));
+    let mut quiet = node.connect();
+    for stream in &mut busy {
+        stream.write_all(&framed(b"s").repeat(2_000)).unwrap();
+    }
+    let handled = || node.puppet.frames.lock().unwrap().len();
+    wait_until("the workers are busy", || handled() > 10);
+    let mut overtaken = [0; 9].map(|_| {
+        send(&mut quiet, b"e");
+        let before = handled();
+        receive(&mut quiet);
+        let frames = node.puppet.frames.lock().unwrap();
+        let position = frames.iter().rposition(|frame| frame[0] == b'e').unwrap();
+        position.saturating_sub(before)
+    });
+    overtaken.sort();
+    assert!(overtaken[4] < 30, "{overtaken:?}");
 }
 
 #[test]
