@@ -32,3 +32,8 @@ pub const PRINCIPAL_TAG: i32 = 27_490;
 pub const CLOCK_TAG: i32 = 27_497;
 /// In Vote: an empty field, by which a candidate says that it has saved the last copy of the metadata.
 pub const LAST_COPY_TAG: i32 = 27_500;
+/// In the record of a committed offset: how many partitions of its topic the group knew.
+pub const PARTITION_COUNT_TAG: i32 = 27_520;
+/// In the record of a committed offset: an empty field, which says that the coordinator has written it for a
+/// group that had committed nothing.
+pub const PROVISIONAL_TAG: i32 = 27_521;

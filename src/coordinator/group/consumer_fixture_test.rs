@@ -87,8 +87,10 @@ impl Fixture {
             last_contained_offset: offset,
             ..MetadataProvenance::EMPTY
         });
-        self.shard
+        let effects = self
+            .shard
             .on_metadata_update(&Arc::new(image), &TopicChanges::of(&delta));
+        self.apply(crate::runtime::Outcome::of(()).with_effects(effects));
     }
 
     /// Creates a topic, or gives it more partitions.
@@ -127,9 +129,13 @@ impl Fixture {
     }
 
     pub fn group_config(&mut self, group: &str, key: &str, value: &str) {
+        self.set_config(32, group, key, value);
+    }
+
+    pub fn set_config(&mut self, resource_type: i8, name: &str, key: &str, value: &str) {
         let record = ConfigRecord {
-            resource_type: 32,
-            resource_name: text(group),
+            resource_type,
+            resource_name: text(name),
             name: text(key),
             value: Some(text(value)),
             ..Default::default()

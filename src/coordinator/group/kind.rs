@@ -3,7 +3,7 @@
 //! Committing, fetching, listing, deleting, expiry, replay and timers know a group only through these traits.
 //! `shard/groups.rs` lists the kinds. A kind's own requests are methods of the shard in the kind's folder.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use uuid::Uuid;
 
@@ -46,6 +46,11 @@ pub trait GroupKind {
 
     /// While this is true, the offsets of the topic neither expire nor can be deleted.
     fn is_subscribed_to(&self, topic: &StrBytes) -> bool;
+
+    /// For each assigned topic, how many partitions it had when it was assigned, as far as that is known.
+    fn assigned_partition_counts(&self, _image: &MetadataImage) -> BTreeMap<StrBytes, i32> {
+        BTreeMap::new()
+    }
 
     /// The records that delete the group, but not its offsets.
     fn tombstones(&self) -> Vec<GroupRecord>;
@@ -143,4 +148,16 @@ pub trait ReplayedKind: GroupKind + Sized {
         group_id: &StrBytes,
         member_id: &StrBytes,
     ) -> Result<GroupOutcome<()>, ApiError>;
+}
+
+/// For each topic, the number of partitions up to the last one that is named.
+pub fn partition_counts(named: impl Iterator<Item = (StrBytes, Option<i32>)>) -> BTreeMap<StrBytes, i32> {
+    let mut counts = BTreeMap::new();
+    for (topic, partition) in named {
+        if let Some(partition @ 0..) = partition {
+            let count = counts.entry(topic).or_insert(0);
+            *count = partition.saturating_add(1).max(*count);
+        }
+    }
+    counts
 }

@@ -13,7 +13,7 @@
 //! | `streams/` | streams groups (KIP-1071): topologies, and the assignment of tasks |
 //! | `assignor/` | the assignors of the consumer protocol |
 //! | `migration/` | groups with members of both protocols, and the conversion in each direction |
-//! | `offsets/` | committing, fetching, deleting and expiring offsets |
+//! | `offsets/` | committing, fetching, deleting and expiring offsets; where new partitions start |
 //! | `records` | the records of classic groups and of offsets |
 //! | `subscription_regex` | regular expressions in Kafka's syntax |
 //! | `metrics` | counts the groups by type and state, and names those that keep rebalancing |

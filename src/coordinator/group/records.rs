@@ -9,6 +9,7 @@ use super::classic::group::ClassicGroup;
 use super::offsets::{OffsetAndMetadata, OffsetKey};
 use super::owned;
 use kavka_protocol::StrBytes;
+use kavka_protocol::private_tags::{PARTITION_COUNT_TAG, PROVISIONAL_TAG};
 use kavka_protocol::records::group::group_metadata_value::MemberMetadata;
 use kavka_protocol::records::group::{
     GroupMetadataKey, GroupMetadataValue, GroupRecordKey, GroupRecordValue, OffsetCommitKey,
@@ -142,6 +143,10 @@ impl OffsetAndMetadata {
                 expire_timestamp_ms: (value.expire_timestamp != NO_TIMESTAMP)
                     .then_some(value.expire_timestamp),
                 topic_id: value.topic_id,
+                partition_count: (value.unknown_tagged_fields.get(&PARTITION_COUNT_TAG))
+                    .and_then(|field| field[..].try_into().ok())
+                    .map_or(0, i32::from_be_bytes),
+                is_provisional: value.unknown_tagged_fields.contains_key(&PROVISIONAL_TAG),
             }),
             GroupRecordValue::LegacyOffsetCommit(value) => Some(Self {
                 record_offset,
@@ -152,6 +157,8 @@ impl OffsetAndMetadata {
                 unchanged_since_ms: value.commit_timestamp,
                 expire_timestamp_ms: None,
                 topic_id: Uuid::nil(),
+                partition_count: 0,
+                is_provisional: false,
             }),
             _ => None,
         }

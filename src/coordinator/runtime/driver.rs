@@ -186,7 +186,8 @@ impl<S: CoordinatorShard> ShardDriver<S> {
     }
 
     pub fn on_metadata_update(&mut self, image: &Arc<MetadataImage>, changes: &TopicChanges) {
-        self.shard.on_metadata_update(image, changes);
+        let effects = self.shard.on_metadata_update(image, changes);
+        self.run_effects(effects);
     }
 
     pub fn handle(&mut self, event: ShardEvent<S>) {

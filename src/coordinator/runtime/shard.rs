@@ -219,7 +219,13 @@ pub trait CoordinatorShard: Send + Sized + 'static {
     fn set_time(&mut self, _now_ms: i64) {}
     /// Called once after the load, before any operation.
     fn on_loaded(&mut self, context: &OperationContext, image: &Arc<MetadataImage>) -> Outcome<Self, ()>;
-    fn on_metadata_update(&mut self, _image: &Arc<MetadataImage>, _changes: &TopicChanges) {}
+    fn on_metadata_update(
+        &mut self,
+        _image: &Arc<MetadataImage>,
+        _changes: &TopicChanges,
+    ) -> Vec<Effect<Self::Timer, Self::Reply>> {
+        Vec::new()
+    }
     /// Called last, before the shard is dropped.
     fn on_unloaded(&mut self) -> Vec<Effect<Self::Timer, Self::Reply>> {
         Vec::new()

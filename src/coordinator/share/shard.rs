@@ -409,8 +409,13 @@ impl CoordinatorShard for ShareShard {
         Outcome::of(()).with_effects([self.next_round()])
     }
 
-    fn on_metadata_update(&mut self, image: &Arc<MetadataImage>, _changes: &TopicChanges) {
+    fn on_metadata_update(
+        &mut self,
+        image: &Arc<MetadataImage>,
+        _changes: &TopicChanges,
+    ) -> Vec<Effect<Self::Timer, Self::Reply>> {
         self.image = image.clone();
+        Vec::new()
     }
 
     fn on_timer(&mut self, context: &OperationContext, upkeep: Upkeep) -> Outcome<Self, ()> {

@@ -5,6 +5,7 @@
 //! filled in both the name and the id of each topic.
 
 use super::OffsetKey;
+use super::new_partitions::note_partition_count;
 use crate::group::kind::{Committer, PartitionCheck};
 use crate::group::owned;
 use crate::group::records::GroupRecord;
@@ -34,6 +35,8 @@ struct CommitWriter {
     /// If the sender's epoch is outdated, this decides for each partition whether it may still commit
     /// (KIP-1251).
     check: Option<PartitionCheck>,
+    /// What the next record is to note of its topic.
+    partition_count: Option<i32>,
     records: Vec<GroupRecord>,
 }
 
@@ -43,7 +46,7 @@ impl CommitWriter {
         &mut self,
         topic: &StrBytes,
         partition: i32,
-        value: OffsetCommitValue,
+        mut value: OffsetCommitValue,
     ) -> Result<i16, ErrorCode> {
         // Kafka measures the length of the Java string.
         if value.metadata.encode_utf16().count() > self.metadata_length_max {
@@ -51,6 +54,12 @@ impl CommitWriter {
         }
         if let Some(check) = &self.check {
             check(topic, value.topic_id, partition)?;
+        }
+        // A record with an expire timestamp has an old version, without tagged fields.
+        if let Some(count) = self.partition_count.take()
+            && value.expire_timestamp == BROKER_RETENTION
+        {
+            note_partition_count(&mut value, count);
         }
         let key = OffsetKey::new(&self.group_id, topic, partition);
         self.records.push(GroupRecord::offset_commit(&key, value));
@@ -82,6 +91,7 @@ impl GroupShard {
         for topic in &request.topics {
             let mut results = OffsetCommitResponseTopic::default();
             (results.name, results.topic_id) = (topic.name.clone(), topic.topic_id);
+            writer.partition_count = self.known_partition_count(group_id, &topic.name, topic.topic_id);
             for partition in &topic.partitions {
                 let value = OffsetCommitValue {
                     offset: partition.committed_offset,
@@ -134,6 +144,7 @@ impl GroupShard {
         for topic in &request.topics {
             let mut results = TxnOffsetCommitResponseTopic::default();
             (results.name, results.topic_id) = (topic.name.clone(), topic.topic_id);
+            writer.partition_count = self.known_partition_count(group_id, &topic.name, topic.topic_id);
             for partition in &topic.partitions {
                 let value = OffsetCommitValue {
                     offset: partition.committed_offset,
@@ -181,6 +192,7 @@ impl GroupShard {
             group_id: group_id.clone(),
             metadata_length_max: self.config.offset_metadata_max_bytes,
             check,
+            partition_count: None,
             records: Vec::new(),
         })
     }

@@ -5,6 +5,8 @@
 //!
 //! Each kind of group says when the retention of an offset starts: `GroupKind::retention_start_ms`.
 
+use std::cell::LazyCell;
+
 use super::{OffsetAndMetadata, OffsetKey};
 use crate::group::records::GroupRecord;
 use crate::group::shard::groups::Group;
@@ -14,6 +16,9 @@ use crate::runtime::TimerEvent;
 use crate::runtime::shard::EXPIRY_SLICE;
 use kavka_protocol::StrBytes;
 use kavka_telemetry::info;
+
+/// By default, a consumer notices a new partition within five minutes.
+const PROVISIONAL_START_MS: i64 = 3_600_000;
 
 #[derive(Debug, Default)]
 pub struct ExpiryRound {
@@ -75,12 +80,17 @@ impl GroupShard {
                 keeps_an_offset |= first.is_some_and(|(key, _)| *key < from);
                 keys.start = from.clone();
             }
+            let has_committed = LazyCell::new(|| self.offsets.has_committed(group_id));
             for (key, offset) in self.offsets.committed.range(keys) {
                 if examined >= EXPIRY_SLICE {
                     return (records, Some(key.clone()));
                 }
                 examined += 1;
-                match self.is_expired(group, key, offset, now_ms) {
+                let is_lapsed_start = offset.is_provisional
+                    && now_ms.saturating_sub(offset.commit_timestamp_ms) >= PROVISIONAL_START_MS
+                    && !*has_committed;
+                let is_expired = is_lapsed_start || self.is_expired(group, key, offset, now_ms);
+                match is_expired && !self.offsets.is_in_open_transaction(key) {
                     true => records.push(GroupRecord::offset_tombstone(key)),
                     false => keeps_an_offset = true,
                 }
@@ -98,7 +108,7 @@ impl GroupShard {
             let default_ms = start_ms.saturating_add(self.config.offsets_retention_ms);
             now_ms >= offset.expire_timestamp_ms.unwrap_or(default_ms)
         });
-        is_old && !group.is_subscribed_to(&key.topic) && !self.offsets.is_in_open_transaction(key)
+        is_old && !group.is_subscribed_to(&key.topic)
     }
 }
 

@@ -61,6 +61,7 @@ impl GroupShard {
                 .map(|topic| self.topic_response(group_id, topic, has_offsets, view))
                 .collect(),
         };
+        self.show_owed_starts(&mut response, image);
         Ok(response)
     }
 
@@ -144,7 +145,7 @@ impl GroupShard {
         }
         let is_of_topic = |value: &OffsetAndMetadata| match topic_id.is_nil() {
             true => !value.is_of_former_topic(&key.topic, view.image),
-            false => value.topic_id.is_nil() || value.topic_id == topic_id,
+            false => value.is_of(topic_id),
         };
         match self.offsets.committed.get_at(key, view.read_at()) {
             Some(value) if is_of_topic(value) => response

@@ -7,6 +7,7 @@ mod commit;
 mod delete;
 mod expiry;
 mod fetch;
+mod new_partitions;
 mod replay;
 
 use std::cmp::Ordering;
@@ -16,6 +17,7 @@ use std::ops::Bound;
 use uuid::Uuid;
 
 pub use self::expiry::ExpiryRound;
+pub use self::new_partitions::OwedStarts;
 use super::records::GroupRecord;
 use kavka_collections::stable_sort::CollectByInsert;
 use kavka_collections::timeline::TimelineMap;
@@ -86,9 +88,17 @@ pub struct OffsetAndMetadata {
     pub expire_timestamp_ms: Option<i64>,
     /// Nil in records from before topic ids.
     pub topic_id: Uuid,
+    /// How many partitions of the topic the group knew, or 0. A commit notes that in one record of each topic.
+    pub partition_count: i32,
+    /// See `new_partitions`.
+    pub is_provisional: bool,
 }
 
 impl OffsetAndMetadata {
+    fn is_of(&self, topic_id: Uuid) -> bool {
+        self.topic_id.is_nil() || self.topic_id == topic_id
+    }
+
     /// True if the name of the topic now belongs to another one. Such an offset has missed its tombstone,
     /// because no coordinator could write when the topic was deleted. It is hidden until a commit replaces
     /// it or it expires, so that metadata which lags can destroy nothing.
@@ -162,6 +172,11 @@ impl OffsetStore {
         let from_topic_on = self.groups_by_topic.range((topic.clone(), StrBytes::new())..);
         let of_topic = from_topic_on.take_while(move |((found, _), ())| found == topic);
         of_topic.map(|((_, group), ())| group)
+    }
+
+    /// True if the group has an offset that is no provisional start.
+    fn has_committed(&self, group: &StrBytes) -> bool {
+        self.of_group(group).any(|(_, offset)| !offset.is_provisional)
     }
 
     pub fn has_topic(&self, topic: &StrBytes) -> bool {
@@ -289,7 +304,7 @@ impl OffsetStore {
         let by_name: HashMap<&StrBytes, Uuid> = topics.iter().map(|topic| (&topic.name, topic.id)).collect();
         let is_deleted = |key: &OffsetKey, value: &OffsetAndMetadata| {
             let id = by_name.get(&key.topic);
-            id.is_some_and(|id| value.topic_id.is_nil() || value.topic_id == *id)
+            id.is_some_and(|id| value.is_of(*id))
         };
         let committed = topics.iter().flat_map(|topic| {
             let groups = self.groups_of(&topic.name);

@@ -32,6 +32,8 @@ fn value(offset: i64, record_offset: i64) -> OffsetAndMetadata {
         unchanged_since_ms: 1_000_000,
         expire_timestamp_ms: None,
         topic_id: Uuid::nil(),
+        partition_count: 0,
+        is_provisional: false,
     }
 }
 

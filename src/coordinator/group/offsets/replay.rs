@@ -8,11 +8,19 @@ use uuid::Uuid;
 use super::{OffsetAndMetadata, OffsetKey};
 use crate::group::shard::GroupShard;
 use kavka_protocol::StrBytes;
+use kavka_protocol::private_tags::PARTITION_COUNT_TAG;
 
 /// The record type with which the key of an offset commit begins.
 const OFFSET_COMMIT_KEY: i16 = 1;
 /// The tag and the size with which the tagged field of the topic id begins.
 const TOPIC_ID_TAG_AND_SIZE: [u8; 2] = [0, 16];
+/// The same for the partition count, whose tag takes three bytes as a varint.
+const PARTITION_COUNT_TAG_AND_SIZE: [u8; 4] = [
+    PARTITION_COUNT_TAG as u8 | 0x80,
+    (PARTITION_COUNT_TAG >> 7) as u8 | 0x80,
+    (PARTITION_COUNT_TAG >> 14) as u8,
+    4,
+];
 
 #[derive(Debug, PartialEq)]
 struct RawCommit<'a> {
@@ -69,17 +77,20 @@ impl<'a> OffsetRecordReader<'a> {
         }
     }
 
-    /// Reads the tagged fields of a value, which must be none or only the topic id. Without one, it is nil.
-    fn tagged_topic_id(&mut self) -> Option<Uuid> {
+    /// Reads a tagged field, if the next one begins like this.
+    fn tagged<const N: usize>(&mut self, tag_and_size: &[u8]) -> Option<[u8; N]> {
+        let (field, rest) = self.0.strip_prefix(tag_and_size)?.split_first_chunk::<N>()?;
+        self.0 = rest;
+        Some(*field)
+    }
+
+    /// Reads the topic id and the partition count, which must be the only tagged fields. Either may be missing.
+    fn tagged_fields(&mut self) -> Option<(Uuid, i32)> {
         let [field_count] = self.array()?;
-        if field_count == 0 {
-            return Some(Uuid::nil());
-        }
-        let tag_and_size: [u8; 2] = self.array()?;
-        if field_count != 1 || tag_and_size != TOPIC_ID_TAG_AND_SIZE {
-            return None;
-        }
-        self.array().map(Uuid::from_bytes)
+        let topic_id = self.tagged(&TOPIC_ID_TAG_AND_SIZE).map(Uuid::from_bytes);
+        let count = self.tagged(&PARTITION_COUNT_TAG_AND_SIZE).map(i32::from_be_bytes);
+        let has_all = field_count == u8::from(topic_id.is_some()) + u8::from(count.is_some());
+        has_all.then_some((topic_id.unwrap_or_default(), count.unwrap_or(0)))
     }
 
     fn is_at_end(&self) -> bool {
@@ -124,10 +135,9 @@ fn parse_value(record_offset: i64, value: &[u8]) -> Option<OffsetAndMetadata> {
     };
     let commit_timestamp_ms = fields.i64()?;
     let expire_timestamp_ms = if version == 1 { fields.i64()? } else { -1 };
-    let topic_id = if version == 4 {
-        fields.tagged_topic_id()?
-    } else {
-        Uuid::nil()
+    let (topic_id, partition_count) = match version {
+        4 => fields.tagged_fields()?,
+        _ => (Uuid::nil(), 0),
     };
     if !fields.is_at_end() {
         return None;
@@ -141,6 +151,8 @@ fn parse_value(record_offset: i64, value: &[u8]) -> Option<OffsetAndMetadata> {
         unchanged_since_ms: commit_timestamp_ms,
         expire_timestamp_ms: (expire_timestamp_ms != -1).then_some(expire_timestamp_ms),
         topic_id,
+        partition_count,
+        is_provisional: false,
     })
 }
 

@@ -18,7 +18,7 @@ fn encoded(version: i16, metadata: &str, topic_id: Uuid) -> (Bytes, Bytes) {
         topic: StrBytes::from_static_str("topic"),
         partition: 7,
     });
-    let value = OffsetCommitValue {
+    let mut value = OffsetCommitValue {
         offset: 1 << 40,
         leader_epoch: if version >= 3 { 5 } else { -1 },
         metadata: StrBytes::from_string(metadata.to_owned()),
@@ -27,6 +27,9 @@ fn encoded(version: i16, metadata: &str, topic_id: Uuid) -> (Bytes, Bytes) {
         topic_id,
         ..Default::default()
     };
+    if version == 4 && !metadata.is_empty() {
+        crate::group::offsets::new_partitions::note_partition_count(&mut value, 300);
+    }
     let value = GroupRecordValue::from(value).encode(version).unwrap();
     (key.encode().unwrap(), value)
 }

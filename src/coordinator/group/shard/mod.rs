@@ -23,7 +23,7 @@ use self::timers::GroupTimer;
 use super::config::GroupConfig;
 use super::membership::assignor_slot::AssignorSlot;
 use super::membership::metadata_hash::TopicHashes;
-use super::offsets::{ExpiryRound, OffsetStore};
+use super::offsets::{ExpiryRound, OffsetStore, OwedStarts};
 use super::records::{GroupRecord, had_early_access};
 use crate::runtime::{CoordinatorShard, Effect, OperationContext, Outcome, TimerEvent, TopicChanges};
 use kavka_collections::timeline::UndoLog;
@@ -54,6 +54,7 @@ pub struct GroupShard {
     pub(super) offsets: OffsetStore,
     /// How far the present pass over the offsets, which expires them in slices, has come.
     pub(super) expiry: ExpiryRound,
+    pub(super) owed_starts: OwedStarts,
     pub(super) image: Arc<MetadataImage>,
     pub(super) topic_hashes: TopicHashes,
     /// Through this the present operation runs an assignor, or asks for it to be run on another thread.
@@ -76,6 +77,7 @@ impl GroupShard {
             undo: UndoLog::default(),
             offsets: OffsetStore::default(),
             expiry: ExpiryRound::default(),
+            owed_starts: OwedStarts::new(),
             image: Arc::new(MetadataImage::empty()),
             topic_hashes: TopicHashes::default(),
             assignor_slot: AssignorSlot::default(),
@@ -172,17 +174,18 @@ impl CoordinatorShard for GroupShard {
         for group in self.groups.values_mut() {
             effects.extend(group.on_loaded(context, &self.config, image));
         }
+        effects.extend(self.find_owed_starts());
         GroupOutcome::of(()).with_effects(effects)
     }
 
     /// A group that subscribes to a changed topic checks it at its next heartbeat.
-    fn on_metadata_update(&mut self, image: &Arc<MetadataImage>, changes: &TopicChanges) {
+    fn on_metadata_update(&mut self, image: &Arc<MetadataImage>, changes: &TopicChanges) -> Vec<GroupEffect> {
         // A change of ACLs can let members describe a topic that was hidden from them. For their regular
         // expressions, that has the same effect as a new topic.
         if changes.has_new_topics || self.image.acls != image.acls {
             self.new_topics_version = image.offset();
         }
-        self.image = image.clone();
+        let before = std::mem::replace(&mut self.image, image.clone());
         for topic in changes.topics.keys() {
             self.topic_hashes.forget(*topic);
         }
@@ -190,6 +193,7 @@ impl CoordinatorShard for GroupShard {
         for group in self.groups.values_mut() {
             group.on_topics_changed(&names);
         }
+        self.note_grown_topics(&before, changes)
     }
 
     fn on_unloaded(&mut self) -> Vec<GroupEffect> {
@@ -213,6 +217,7 @@ impl CoordinatorShard for GroupShard {
                 self.resolve_regexes(context, &group_id, &regexes, requester.as_deref())
             }
             GroupTimer::Expiration => self.expire_next_slice(context.expiry_ms),
+            GroupTimer::OwedStarts => self.write_owed_starts(context.now_ms),
         }
     }
 
