@@ -273,7 +273,9 @@ pub const ACTED_ON: &[&str] = &[
     "kavka.protected.topics",
     "kavka.quorum.auto.found.enable",
     "kavka.quota.expiration.ms",
+    "kavka.stored.configs.ignored",
     "kavka.stored.sasl.settings.enable",
+    "kavka.unenforced.acls.allowed",
     "kavka.unserved.features.allowed",
     "kavka.unserved.metric.reporters.allowed",
     // Authorization
