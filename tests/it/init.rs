@@ -262,6 +262,29 @@ fn layouts_get_their_roles_ports_and_replicas() {
 }
 
 #[test]
+fn later_nodes_inherit_what_was_set() {
+    let desk = Desk::new();
+    for (setting, words) in [
+        ("log.retention.hour=1", "log.retention.hour"),
+        ("log.retention.hours=long", "would not start"),
+        ("log.retention.hours", "KEY=VALUE"),
+        ("node.id=7", "has its own"),
+    ] {
+        desk.refuses(&format!("--hosts a --set {setting}"), words);
+    }
+    let settings = "--set log.retention.hours=8760 --set 'super.users=User:admin;User:kavka-node;User:a,b'";
+    desk.run(&format!("kavka init --controllers x --hosts a {settings} c"));
+    let printed = desk.run("kavka init --add --hosts b --set num.partitions=6 c; kavka init --replace 2 c");
+    assert!(printed.contains("the same num.partitions"), "{printed}");
+    desk.run("mv c/node-2 old; mv c/node-2-replacement-1 c/node-2");
+    for node in 1..=3 {
+        assert_eq!(desk.setting(node, "log.retention.hours"), "8760");
+        assert!(desk.setting(node, "super.users").ends_with("User:a,b"));
+    }
+    assert_eq!(desk.setting(2, "num.partitions"), "6");
+}
+
+#[test]
 fn refusal_changes_nothing() {
     let desk = Desk::new();
     for host in [

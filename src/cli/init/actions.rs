@@ -8,6 +8,7 @@ use super::client_files;
 use super::layout::{self, PlannedNode};
 use super::node_files::{self, PERMIT_FILE};
 use super::output::NewFiles;
+use super::own_settings;
 use super::roster::Roster;
 use kavka_security::tls::crypto_provider;
 use kavka_shell::quoting::shell_word;
@@ -25,7 +26,8 @@ struct Ingredients {
 
 impl Ingredients {
     fn load(flags: &Flags, files: &NewFiles) -> ToolResult<Self> {
-        let roster = Roster::load(&files.root)?;
+        let mut roster = Roster::load(&files.root)?;
+        roster.settings.extend(own_settings::of(flags)?);
         Ok(Self {
             authority: ClusterAuthority::load(flags, &roster.cluster_id, &files.root)?,
             company: flags.last_path("certificates").map(CompanyFolder),
@@ -40,7 +42,7 @@ impl Ingredients {
         files.add_folder(folder);
         files.add(
             format!("{folder}/server.properties"),
-            node_files::server_properties(roster, node),
+            own_settings::append(node_files::server_properties(roster, node), &roster.settings)?,
         );
         files.add(
             format!("{folder}/format"),
@@ -138,6 +140,7 @@ pub(super) fn create(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<Stri
             None => authority.certificate.clone(),
         },
         uses_company_certificates: company.is_some(),
+        settings: own_settings::of(flags)?,
         nodes,
     };
     let cluster = Ingredients {
@@ -188,6 +191,7 @@ pub(super) fn add(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<String>
     if flags.has("hosts") {
         lines.push("A new broker gets only new partitions, until you run `kavka balance`.".to_owned());
     }
+    lines.extend(change_of_settings(flags));
     lines.extend(change_of_controllers(&controllers, &cluster.roster, files)?);
     lines.extend(warning_of_size(&cluster.roster));
     cluster.roster.save(files)?;
@@ -223,9 +227,17 @@ pub(super) fn replace(flags: &Flags, id: u32, files: &mut NewFiles) -> ToolResul
         false => HOW_TO_START.to_owned(),
     });
     lines.push(format!("The old node {id} must never run again."));
+    lines.extend(change_of_settings(flags));
     lines.extend(change_of_controllers(&controllers, &cluster.roster, files)?);
     cluster.roster.save(files)?;
     Ok(lines)
+}
+
+fn change_of_settings(flags: &Flags) -> Option<String> {
+    let keys = Vec::from_iter(flags.key_values("set").map(|(key, _)| key)).join(", ");
+    flags
+        .has("set")
+        .then(|| format!("The files of the other nodes are not changed. Give them the same {keys} yourself."))
 }
 
 /// Returns what the operator must do if the controllers' addresses are no longer those of `before`.

@@ -7,11 +7,13 @@
 //! roster         what later runs need to know
 //! certificates   the cluster's own authority, and the checks of a company's certificates
 //! node_files     server.properties and the two scripts
+//! own_settings   what `--set` adds to server.properties
 //! client_files   the settings of clients
 //! output         writes new files, all or none
 //! ```
 //!
-//! The *roster* lists the cluster's id, its passwords and its nodes. It stays in the administrator's folder.
+//! The *roster* lists the cluster's id, its passwords, its nodes and the settings of `--set`. It stays in the
+//! administrator's folder.
 //!
 //! A node gets in at another only with both a certificate of the cluster's own authority and the nodes'
 //! password. No list of names has to grow when a node is added. A company's authority vouches for brokers
@@ -26,6 +28,7 @@ mod client_files;
 mod layout;
 mod node_files;
 mod output;
+mod own_settings;
 mod roster;
 
 use std::path::Path;
@@ -92,6 +95,12 @@ fn flags(command: Command) -> Command {
         ),
         value("racks", "RACK,...", "The rack of each entry of --hosts."),
         value("data-dir", "PATH", data),
+        value(
+            "set",
+            "KEY=VALUE",
+            "Puts a setting into the file of each node, also of those that are added or replaced later. It may \
+             be repeated.",
+        ),
         value("certificates", "CERT_DIR", company).value_hint(ValueHint::DirPath),
         value(
             "valid-for",
@@ -130,7 +139,7 @@ fn refuse_flags_without_effect(flags: &Flags) -> ToolResult {
     flags.exclude("replace", &["renew", "user", "controllers"])?;
     flags.exclude("user", &["renew", "certificates", "valid-for"])?;
     for action in ["renew", "user"] {
-        flags.exclude(action, &["hosts", "controllers", "racks", "data-dir"])?;
+        flags.exclude(action, &["hosts", "controllers", "racks", "data-dir", "set"])?;
     }
     if flags.has("both-roles") && !(flags.has("add") && flags.has("hosts")) {
         misuse!("--both-roles needs --add and --hosts.");

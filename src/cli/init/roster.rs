@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::layout::PlannedNode;
 use super::output::{NewFiles, read};
+use super::own_settings::Settings;
 use kavka_shell::{ToolResult, fail};
 
 #[derive(Serialize, Deserialize)]
@@ -23,6 +24,8 @@ pub(super) struct Roster {
     /// The certificates that clients trust, as PEM.
     pub(super) external_authorities: String,
     pub(super) uses_company_certificates: bool,
+    #[serde(default)]
+    pub(super) settings: Settings,
     pub(super) nodes: Vec<PlannedNode>,
 }
 
