@@ -37,3 +37,5 @@ pub const PARTITION_COUNT_TAG: i32 = 27_520;
 /// In the record of a committed offset: an empty field, which says that the coordinator has written it for a
 /// group that had committed nothing.
 pub const PROVISIONAL_TAG: i32 = 27_521;
+/// In BrokerHeartbeat: the defaults of topics that the broker's file sets.
+pub const FILE_SUMMARY_TAG: i32 = 27_520;
