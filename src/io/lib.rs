@@ -1,6 +1,7 @@
 //! The clock, the disk, threads and an HTTP server, with simulated ones and a simulated network for tests.
 //! `platform/` has the calls that differ between operating systems. `alarm`, `calm_queue` and `seldom` spare
-//! tokio timers, wake-ups and polls, and `lookout` keeps its sockets polled while a worker is busy.
+//! tokio timers, wake-ups and polls, and `lookout` keeps its sockets polled while a worker is busy. `escapes`
+//! makes text fit for a log or a screen.
 //!
 //! - A *turn* is a stretch in which a thread or a task works, between two waits. A `Worker` alternates turns
 //!   and waits, and a *job* is a closure with a single turn.
@@ -12,6 +13,7 @@ pub mod alarm;
 pub mod calm_queue;
 pub mod clock;
 pub mod disk;
+pub mod escapes;
 pub mod http;
 pub mod lookout;
 pub mod memory;
@@ -42,7 +44,7 @@ pub fn random() -> u128 {
     }
 }
 
-/// Unlike `eprintln!`, this does not panic when stderr is closed.
+/// Unlike `eprintln!`, this does not panic when stderr is closed, and shows no secret of a URL.
 pub fn print_error(line: &str) {
-    let _ = writeln!(std::io::stderr(), "{line}");
+    let _ = writeln!(std::io::stderr(), "{}", escapes::hide_secrets_in_text(line));
 }

@@ -98,9 +98,7 @@ async fn run(
         standing.retain(|warning, _| warnings.contains(warning));
         for warning in warnings {
             let entry = standing.entry(warning);
-            entry.or_insert_with_key(|warning| {
-                Cause::of_setting(|| warn!("{}", warning.replace(char::is_control, " ")))
-            });
+            entry.or_insert_with_key(|warning| Cause::of_setting(|| warn!("{warning}")));
         }
         tokio::time::sleep(ROUND_PAUSE).await;
     }

@@ -15,6 +15,7 @@ use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
 use kavka_io::clock::{Clock, MonotonicMs, SystemClock};
+use kavka_io::escapes::log_line;
 
 const TEXT_CHARS_MAX: usize = 600;
 /// An error counts for this long, even if it was logged only once.
@@ -217,7 +218,7 @@ impl<S: Subscriber> Layer<S> for ComplaintLayer {
         let metadata = event.metadata();
         let line = Complaint {
             module: metadata.target(),
-            text: text.chars().take(TEXT_CHARS_MAX).collect(),
+            text: log_line(&text).chars().take(TEXT_CHARS_MAX).collect(),
             is_error: *metadata.level() == Level::ERROR,
             times: 1,
             age_ms: 0,

@@ -16,6 +16,7 @@ use crate::bounds::{cut, cut_name, payer};
 use kavka_concepts::activity::changes::{Change, ChangesQuestion, NodeChanges};
 use kavka_config::{ConfigError, KafkaConfig};
 use kavka_io::clock::Clock;
+use kavka_io::escapes::hide_secrets_in_value;
 use kavka_telemetry::{info, log_output};
 
 const BYTES_MAX: &str = "kavka.audit.max.bytes";
@@ -57,10 +58,14 @@ impl AuditSettings {
     }
 }
 
-/// Collects the values of a deed, as far as an event holds them. The rest is never built, so the iterator
-/// must know its length.
+/// Collects the values of a deed, as far as an event holds them, and without the secrets of URLs. The rest
+/// is never built, so the iterator must know its length.
 pub fn bounded_values(values: &mut dyn Iterator<Item = (String, String)>) -> Vec<(String, String)> {
-    let bound = |(key, value): (String, String)| (cut_name(&key).into(), cut(&value, VALUE_BYTES_MAX).into());
+    let bound = |(key, value): (String, String)| {
+        // A password that was cut would no longer be recognized, so it is hidden first.
+        let value = hide_secrets_in_value(&value);
+        (cut_name(&key).into(), cut(&value, VALUE_BYTES_MAX).into())
+    };
     let mut kept = Vec::from_iter((&mut *values).take(VALUES_MAX).map(bound));
     if let left_out @ 1.. = values.size_hint().0 {
         kept.push((LEFT_OUT.to_owned(), left_out.to_string()));

@@ -3,7 +3,6 @@
 //! A handler authorizes before it looks at a resource, so that its answer does not show whether the resource
 //! exists. A forwarded request is authorized on the controller, with the principal in its Envelope.
 
-use std::fmt;
 use std::sync::Arc;
 
 use crate::context::IN_PROCESS_CONNECTION_ID;
@@ -128,11 +127,11 @@ impl RequestContext {
                  based on rule {rule}",
                 operation.name(),
                 self.client_address.to_canonical(),
-                LoggedName(name),
+                shortened(name),
                 self.api_key.name()
             )
         };
-        let principal = || LoggedName(&self.principal.to_string()).to_string();
+        let principal = || shortened(&self.principal.to_string());
         match (decision, audit) {
             (Err(_), Audit::Always) => self.log_denial(details),
             (Err(_), _) => trace!("Principal = {} is Denied {}", principal(), details()),
@@ -256,7 +255,7 @@ impl RequestContext {
         info!(
             lines_left_out,
             "Principal = {} is Denied {}",
-            LoggedName(&self.principal.to_string()),
+            shortened(&self.principal.to_string()),
             details()
         );
     }
@@ -266,14 +265,8 @@ fn bits(operations: impl Iterator<Item = AclOperation>) -> i32 {
     operations.map(|operation| 1 << operation as i32).sum()
 }
 
-/// Shortens and escapes a name that a client chose, so that it cannot forge log lines.
-struct LoggedName<'a>(&'a str);
-
-impl fmt::Display for LoggedName<'_> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut letters = self.0.chars().take(LOGGED_NAME_MAX);
-        letters.try_for_each(|letter| write!(formatter, "{}", letter.escape_debug()))
-    }
+fn shortened(name: &str) -> String {
+    name.chars().take(LOGGED_NAME_MAX).collect()
 }
 
 #[cfg(test)]

@@ -125,11 +125,8 @@ impl Reader {
             count => format!(" ({count} failures since the last line were not logged)"),
         };
         drop(jobs);
-        let (partition, start) = (segment.partition.to_string(), segment.offsets.start);
-        warn!(
-            "The remote segment {start} of {} cannot be read: {error}{others}.",
-            partition.escape_debug()
-        );
+        let (partition, start) = (&segment.partition, segment.offsets.start);
+        warn!("The remote segment {start} of {partition} cannot be read: {error}{others}.");
     }
 }
 
