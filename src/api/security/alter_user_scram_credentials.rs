@@ -1,18 +1,25 @@
 //! AlterUserScramCredentials (key 51), version 0: stores and removes the credentials of users (KIP-554).
+//!
+//! Unlike Kafka, the controller refuses to delete the credential with which its own node logs in.
 
 use std::collections::BTreeSet;
 
 use crate::{ApiError, ErrorResponse, Reply, RequestContext};
 use kavka_collections::stable_sort::CollectByInsert;
+use kavka_config::{KafkaConfig, ListenerSettings};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
 use kavka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use kavka_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
 use kavka_security::acl::AclOperation;
+use kavka_security::sasl::{INTER_BROKER_MECHANISM, scram_login_of_node};
 
 pub async fn handle(
     context: &RequestContext,
     request: AlterUserScramCredentialsRequest,
 ) -> Result<Reply<AlterUserScramCredentialsResponse>, ApiError> {
     context.authorize_cluster(AclOperation::Alter)?;
+    check_node_keeps_its_login(&context.broker.config, &request.deletions)?;
     let response = context
         .controller()?
         .submit(&context.for_controller_untimed(), move |state, _| {
@@ -21,6 +28,35 @@ pub async fn handle(
         .await?;
     context.broker.wait_until_published().await;
     Ok(Reply::Value(response))
+}
+
+/// A deletion ends the connections between the nodes at once, and without a quorum nobody could undo it.
+fn check_node_keeps_its_login(
+    config: &KafkaConfig,
+    deletions: &[ScramCredentialDeletion],
+) -> Result<(), ApiError> {
+    let login_at = |(listener, key): (&str, &str)| {
+        let protocol = config.listener_security_protocol_map.get(listener)?;
+        let mechanism: String = config.get(key).ok().filter(|_| protocol.uses_sasl())?;
+        scram_login_of_node(&ListenerSettings::new(config, listener), key, &mechanism).ok()?
+    };
+    let to_controllers = (
+        config.controller_listener_name(),
+        "sasl.mechanism.controller.protocol",
+    );
+    let to_brokers = (&*config.inter_broker_listener_name, INTER_BROKER_MECHANISM);
+    let listeners = [Some(to_controllers), config.is_broker().then_some(to_brokers)];
+    for (mechanism, user, _) in listeners.into_iter().flatten().filter_map(login_at) {
+        if deletions
+            .iter()
+            .any(|it| it.mechanism == mechanism as i8 && it.name.as_str() == user)
+        {
+            let message =
+                format!("The nodes log in to each other as {user}. Switch them to another user first.");
+            return Err(ApiError::new(ErrorCode::PolicyViolation, message));
+        }
+    }
+    Ok(())
 }
 
 impl ErrorResponse<AlterUserScramCredentialsRequest> for AlterUserScramCredentialsResponse {
