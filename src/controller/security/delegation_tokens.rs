@@ -2,6 +2,7 @@
 //!
 //! All times here are the wall clock, and principals have the form `User:name`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -98,6 +99,15 @@ impl ControllerState {
         tokens
             .filter(move |(_, token)| check_not_expired(token, now_ms).is_err())
             .map(|(token_id, _)| removal(token_id))
+    }
+
+    /// Who has asked for a token in the name of another knows its HMAC, so such a token goes too.
+    pub(super) fn token_removals_of(&self, principals: &BTreeSet<String>) -> Vec<VersionedRecord> {
+        let tokens = self.image().delegation_tokens.by_token_id.iter();
+        tokens
+            .filter(|(_, it)| principals.contains(&*it.owner) || principals.contains(&*it.requester))
+            .map(|(token_id, _)| removal(token_id))
+            .collect()
     }
 
     fn token_secret(&self) -> Result<TokenSecret, ErrorCode> {

@@ -1,6 +1,9 @@
 //! AlterUserScramCredentials: decides which SCRAM credentials are stored or removed. Pure.
 //!
+//! A user's delegation tokens are removed with its last credential.
 //! The number beside a record is its version.
+
+use std::collections::BTreeSet;
 
 use indexmap::IndexMap;
 
@@ -51,7 +54,13 @@ impl ControllerState {
             (change.is_err(), is_upsertion)
         });
         let (mut records, mut response) = (Vec::new(), AlterUserScramCredentialsResponse::default());
+        let mut deleted_users = BTreeSet::new();
         for (name, change) in changes {
+            if matches!(change, Ok(MetadataRecord::RemoveUserScramCredential(_)))
+                && self.has_one_credential(name)
+            {
+                deleted_users.insert(format!("User:{name}"));
+            }
             let mut result = AlterUserScramCredentialsResult::default()
                 .with_user(name.clone())
                 .with_error_message(None);
@@ -65,7 +74,18 @@ impl ControllerState {
             response.results.push(result);
         }
         check_batch_size(&records)?;
-        Ok(ControllerResult::atomic(records, response))
+        let token_removals = self.token_removals_of(&deleted_users);
+        if token_removals.is_empty() {
+            return Ok(ControllerResult::atomic(records, response));
+        }
+        // No number of tokens may keep their user from being deleted, so they can take several batches. They
+        // come first, so that none is left behind if a fail-over cuts the records short.
+        Ok(ControllerResult::of([token_removals, records].concat(), response))
+    }
+
+    fn has_one_credential(&self, user: &str) -> bool {
+        let credential = |mechanism| self.image().scram.credential(mechanism, user);
+        ScramMechanism::ALL.into_iter().filter_map(credential).count() == 1
     }
 
     fn delete_credential(&self, deletion: &ScramCredentialDeletion) -> Result<MetadataRecord, ApiError> {
