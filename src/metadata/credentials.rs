@@ -1,4 +1,4 @@
-//! Looks up SCRAM users and delegation tokens for logins.
+//! Looks up SCRAM users and delegation tokens for logins, and tells which logins a change revokes.
 //!
 //! The controllers must log in to each other before any metadata can be published. Until then a controller
 //! knows the users that are on its own disk. Apache Kafka does not, so its voters cannot start on SCRAM.
@@ -10,15 +10,15 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
 
-use super::MetadataCache;
 use super::delegation_tokens::split_principal;
 use super::scram::ScramImage;
+use super::{MetadataCache, MetadataDelta, MetadataImage};
 use kavka_config::KafkaConfig;
 use kavka_raft::{MetadataRecord, RaftClient, RaftError};
 use kavka_security::Principal;
 use kavka_security::sasl::TokenSecret;
 use kavka_security::sasl::scram::{
-    CredentialStore, MIN_ITERATIONS, ScramCredential, ScramIdentity, ScramMechanism,
+    CredentialId, CredentialStore, MIN_ITERATIONS, ScramCredential, ScramIdentity, ScramMechanism,
 };
 
 const CACHED_TOKENS_MAX: usize = 10_000;
@@ -104,5 +104,70 @@ impl CredentialStore for ClusterCredentials {
             },
             expires_ms: Some(token.expiration_timestamp),
         })
+    }
+}
+
+/// False if [`revokes`] is false for every login, which spares a look at each connection.
+pub fn may_revoke(delta: &MetadataDelta, image: &MetadataImage) -> bool {
+    let before = delta.previous();
+    // Until its first image, a controller lets in the users on its disk, who may have been deleted since.
+    let is_first = before.features.metadata_version.is_none();
+    let tokens = &image.delegation_tokens.by_token_id;
+    let mut changes = tokens.changes_since(&before.delegation_tokens.by_token_id);
+    image.features.metadata_version.is_some()
+        && (is_first
+            || delta.is_snapshot()
+            || !delta.deleted_passwords.is_empty()
+            || changes.any(|(_, old, _)| old.is_some()))
+}
+
+/// True if the connections that have logged in with `credential` must end. A new password ends none, because
+/// applications change over to it one by one.
+pub fn revokes(delta: &MetadataDelta, image: &MetadataImage, credential: &CredentialId) -> bool {
+    match credential {
+        CredentialId::Password { mechanism, user } => {
+            image.scram.credential(*mechanism, user).is_none()
+                || delta
+                    .deleted_passwords
+                    .contains(&(*mechanism as i8, user.clone()))
+        }
+        // A session lasts until the expiry that its token had at the login, so an earlier one needs a new login.
+        CredentialId::Token { id } => {
+            let expiry_in = |image: &MetadataImage| {
+                let token = image.delegation_tokens.by_token_id.get(id.as_str());
+                token.map(|token| token.expiration_timestamp)
+            };
+            expiry_in(image).is_none() || expiry_in(image) < expiry_in(delta.previous())
+        }
+    }
+}
+
+#[cfg(test)]
+mod credentials_test {
+    use super::*;
+    use kavka_protocol::records::metadata::{RemoveUserScramCredentialRecord, UserScramCredentialRecord};
+
+    /// A broker that lags gets both records in one delta, and its images then differ as for a new password.
+    #[test]
+    fn deletion_revokes_also_if_the_user_is_back_in_the_same_delta() {
+        let (name, mechanism) = (|| "ada".into(), ScramMechanism::Sha256);
+        let set = MetadataRecord::from(UserScramCredentialRecord {
+            name: name(),
+            mechanism: mechanism as i8,
+            ..Default::default()
+        });
+        let delete = MetadataRecord::from(RemoveUserScramCredentialRecord {
+            name: name(),
+            mechanism: mechanism as i8,
+            ..Default::default()
+        });
+        let user = "ada".to_owned();
+        let credential = CredentialId::Password { mechanism, user };
+        let mut delta = MetadataDelta::new(Arc::new(MetadataImage::empty()));
+        let revoked = [&set, &set, &delete, &set].map(|record| {
+            delta.replay(record).unwrap();
+            revokes(&delta, delta.next(), &credential)
+        });
+        assert_eq!(revoked, [false, false, true, true]);
     }
 }

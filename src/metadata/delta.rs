@@ -26,6 +26,8 @@ pub struct MetadataDelta {
     changed_brokers: BTreeSet<i32>,
     changed_controllers: BTreeSet<i32>,
     changed_configs: BTreeSet<ConfigResource>,
+    /// By mechanism number and user. `next` may have them again.
+    pub(super) deleted_passwords: BTreeSet<(i8, String)>,
     features_changed: bool,
     /// If false, changed partitions go into `next` but are not listed in `topics`.
     lists_partitions: bool,
@@ -84,6 +86,7 @@ impl MetadataDelta {
             changed_brokers: BTreeSet::new(),
             changed_controllers: BTreeSet::new(),
             changed_configs: BTreeSet::new(),
+            deleted_passwords: BTreeSet::new(),
             features_changed: false,
             lists_partitions: true,
             is_snapshot: false,
@@ -188,6 +191,8 @@ impl MetadataDelta {
             }
             MetadataRecord::RemoveUserScramCredential(record) => {
                 self.next.scram.replay_remove_user_scram_credential(record);
+                self.deleted_passwords
+                    .insert((record.mechanism, record.name.to_string()));
             }
             MetadataRecord::DelegationToken(record) => {
                 self.next.delegation_tokens.replay_delegation_token(record);

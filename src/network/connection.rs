@@ -66,6 +66,8 @@ pub enum ConnectionEnd {
     Login(String),
     #[error("its SASL session has expired, and the client did not log in again")]
     SessionExpired,
+    #[error("its password or delegation token was revoked")]
+    Revoked,
     #[error("the node shuts down")]
     Shutdown,
     #[error("the TLS handshake failed: {0}")]
@@ -90,7 +92,7 @@ impl ConnectionEnd {
             Self::Frame(FrameError::NegativeSize(_) | FrameError::TooLarge { .. }) => true,
             Self::Login(_) | Self::SessionExpired => true,
             Self::Request(_) | Self::Encode(_) | Self::Evicted | Self::Panicked => true,
-            Self::PeerClosed | Self::Idle | Self::Shutdown | Self::Write(_) => false,
+            Self::PeerClosed | Self::Idle | Self::Revoked | Self::Shutdown | Self::Write(_) => false,
             // This kind stands for a bad TLS record.
             Self::Frame(FrameError::Io(error)) => error.kind() == io::ErrorKind::InvalidData,
             Self::Handshake(error) => !matches!(**error, HandshakeError::Io(_)),
@@ -115,7 +117,7 @@ impl ConnectionEnd {
     fn allows_earlier_answers(&self) -> bool {
         match self {
             Self::Frame(FrameError::NegativeSize(_) | FrameError::TooLarge { .. }) => true,
-            Self::Request(_) | Self::Panicked | Self::PeerClosed | Self::Shutdown => true,
+            Self::Request(_) | Self::Panicked | Self::PeerClosed | Self::Revoked | Self::Shutdown => true,
             Self::Login(_) | Self::SessionExpired => true,
             // No answer may follow a lost one, and a broken socket takes none.
             Self::Encode(_) | Self::Write(_) | Self::Frame(FrameError::Io(_)) => false,
@@ -326,6 +328,9 @@ impl ServedConnection {
         pending: &mut PendingAnswers,
         arrived: Instant,
     ) -> Result<(), ConnectionEnd> {
+        if self.tally.as_ref().is_some_and(|tally| tally.is_revoked()) {
+            return Err(ConnectionEnd::Revoked);
+        }
         let Frame { bytes, memory } = frame;
         // A re-authentication takes over the socket, so all earlier answers are written first.
         if let Some(session) = &self.session

@@ -10,6 +10,7 @@ use super::counts::Counts;
 use super::tally::{Tally, TallyState};
 use crate::bounds::{Remembered, cut_name, payer, to_forget};
 use kavka_concepts::activity::clients::{Application, ApplicationId, ClientsQuestion, NodeClients};
+use kavka_security::sasl::scram::CredentialId;
 
 const PAST_BYTES_MAX: usize = 16 << 20;
 /// What an application takes besides its names, topics and groups.
@@ -96,6 +97,17 @@ impl ClientTable {
             *id != spared_connection_id && !user.is_empty() && tally.state.lock().id.user == user
         });
         open.values().for_each(|tally| tally.closing.notify_one());
+        open.len()
+    }
+
+    /// Ends the connections that have logged in with a revoked credential, and returns their number.
+    pub fn revoke(&self, is_revoked: &dyn Fn(&CredentialId) -> bool) -> usize {
+        let mut open = self.state.lock().open.clone();
+        open.retain(|_, tally| tally.state.lock().credential.as_ref().is_some_and(is_revoked));
+        for tally in open.values() {
+            tally.is_revoked.store(true, Ordering::Relaxed);
+            tally.closing.notify_one();
+        }
         open.len()
     }
 

@@ -3,7 +3,8 @@
 //! That lock comes before the table's.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -12,24 +13,29 @@ use super::counts::{Access, Counts};
 use super::table::ClientTable;
 use crate::bounds::cut_name;
 use kavka_concepts::activity::clients::ApplicationId;
+use kavka_security::sasl::scram::CredentialId;
 
 /// Once all tallies together hold this much, one that is not small hands its counts over instead of growing.
 pub(super) const OPEN_BYTES_MAX: usize = 32 << 20;
 const SMALL_BYTES_MAX: usize = 2048;
 /// How often the topics on which a fetch session only waits count as read.
 const WAITING_INTERVAL_MS: u64 = 2000;
+/// The time that a revoked connection has for the request that is running, which may be the deletion itself.
+const LAST_ANSWER_TIME: Duration = Duration::from_secs(1);
 
 pub struct Tally {
     connection_id: u64,
     table: Arc<ClientTable>,
     pub(super) state: Mutex<TallyState>,
     pub(super) closing: Notify,
+    pub(super) is_revoked: AtomicBool,
 }
 
 #[derive(Default)]
 pub(super) struct TallyState {
     pub id: ApplicationId,
     pub counts: Counts,
+    pub credential: Option<CredentialId>,
     waiting_counted_ms: i64,
     /// A request on the threads for large requests can outlive its connection for a moment.
     has_ended: bool,
@@ -45,6 +51,7 @@ impl OpenTally {
             table: table.clone(),
             state: Mutex::default(),
             closing: Notify::new(),
+            is_revoked: AtomicBool::new(false),
         });
         table.add_open(connection_id, tally.clone());
         Self(tally)
@@ -61,9 +68,23 @@ impl Drop for OpenTally {
 }
 
 impl Tally {
-    /// Returns when an administrator wants the connection closed.
+    /// Returns when an administrator wants the connection closed, or has revoked its credential.
     pub async fn closed_by_administrator(&self) {
         self.closing.notified().await;
+        if self.is_revoked() {
+            // The box keeps the timer out of the task of every connection.
+            Box::pin(tokio::time::sleep(LAST_ANSWER_TIME)).await;
+        }
+    }
+
+    /// If this is true, the connection must begin no further request.
+    #[inline]
+    pub fn is_revoked(&self) -> bool {
+        self.is_revoked.load(Ordering::Relaxed)
+    }
+
+    pub fn set_credential(&self, credential: CredentialId) {
+        self.state.lock().credential = Some(credential);
     }
 
     pub fn set_login(&self, user: &str, host: String, listener: &str, uses_tls: bool) {

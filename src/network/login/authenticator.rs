@@ -21,6 +21,7 @@ use kavka_protocol::messages::{
 use kavka_protocol::{ApiKey, Decodable, Encodable, ErrorCode, StrBytes};
 use kavka_security::Principal;
 use kavka_security::sasl::mechanism::{SaslError, ServerExchange, ServerStep};
+use kavka_security::sasl::scram::CredentialId;
 use kavka_security::sasl::{EnabledMechanism, SaslServer};
 
 /// The longest real login, GSSAPI after two ApiVersions requests, takes six frames.
@@ -111,6 +112,13 @@ impl SaslAuthenticator {
     /// True if the next step may wait for a file or another server.
     pub fn may_block(&self) -> bool {
         matches!(&self.state, LoginState::Tokens(tokens) if tokens.mechanism.server.may_block())
+    }
+
+    pub fn claimed_credential(&self) -> Option<CredentialId> {
+        match &self.state {
+            LoginState::Tokens(tokens) => tokens.exchange.claimed_credential(),
+            _ => None,
+        }
     }
 
     /// `now_ms` is the wall clock. No step may follow a failure or [`LoginStep::Done`].

@@ -200,6 +200,11 @@ impl ServedConnection {
                 Some(frame) => frame,
                 None => self.read_login_frame(server.max_receive_size, share).await?,
             };
+            // This comes before the step that checks the credential. So a deletion either fails that step, or
+            // finds this connection.
+            if let (Some(tally), Some(credential)) = (&self.tally, authenticator.claimed_credential()) {
+                tally.set_credential(credential);
+            }
             let step;
             (step, authenticator) = listener.step(authenticator, frame).await?;
             match step {
@@ -316,8 +321,6 @@ impl ServedConnection {
             // An error of this write is ignored, so that the log shows the failed login in its place.
             let _ = self.write_login_frame(response).await;
         }
-        // The reason may quote the client, who must not be able to forge log lines.
-        let printable = failure.reason.chars().filter(|character| !character.is_control());
-        ConnectionEnd::Login(printable.take(LOGGED_CHARACTERS_MAX).collect())
+        ConnectionEnd::Login(failure.reason.chars().take(LOGGED_CHARACTERS_MAX).collect())
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::scram::CredentialId;
 use crate::Principal;
 
 /// One login module of a JAAS configuration. It has no `Debug`, because the options hold passwords.
@@ -46,6 +47,11 @@ pub trait ServerMechanism: Send + Sync {
 /// One login of one client.
 pub trait ServerExchange: Send {
     fn step(&mut self, token: &[u8], now_ms: i64) -> Result<ServerStep, SaslError>;
+
+    /// The credential of the cluster that the next step will look up and check, if there is one.
+    fn claimed_credential(&self) -> Option<CredentialId> {
+        None
+    }
 
     /// Why the login has failed, if the client is told something vaguer.
     #[doc(hidden)]

@@ -12,7 +12,7 @@ use aws_lc_rs::rand::{SystemRandom, generate};
 pub(super) use client::ScramClient;
 pub use keys::{MAX_ITERATIONS, MIN_ITERATIONS, ScramCredential, ScramMechanism};
 pub(super) use server::ScramServer;
-pub use server::{CredentialStore, ScramIdentity};
+pub use server::{CredentialId, CredentialStore, ScramIdentity};
 
 use super::mechanism::SaslError;
 

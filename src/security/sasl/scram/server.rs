@@ -19,6 +19,13 @@ pub struct ScramIdentity {
     pub expires_ms: Option<i64>,
 }
 
+/// Names what a client logs in with. A new password keeps the id.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CredentialId {
+    Password { mechanism: ScramMechanism, user: String },
+    Token { id: String },
+}
+
 /// The SCRAM users and delegation tokens of the cluster.
 pub trait CredentialStore: Send + Sync {
     fn user(&self, mechanism: ScramMechanism, name: &str) -> Option<Arc<ScramCredential>>;
@@ -128,5 +135,17 @@ impl ServerExchange for ScramServer {
             None => self.answer_first(token),
             Some(challenge) => self.answer_final(challenge, token),
         }
+    }
+
+    fn claimed_credential(&self) -> Option<CredentialId> {
+        let challenge = self.challenge.as_ref()?;
+        let (mechanism, name) = (self.mechanism, challenge.username.clone());
+        Some(match challenge.is_token {
+            true => CredentialId::Token { id: name },
+            false => CredentialId::Password {
+                mechanism,
+                user: name,
+            },
+        })
     }
 }
