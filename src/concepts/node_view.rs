@@ -8,6 +8,7 @@ use super::activity::changes::Change;
 use kavka_config::Endpoint;
 use kavka_metrics::Distribution;
 use kavka_security::acl::{AccessControlEntry, AclFilter, AclOperation, ClientIdentity, ResourceType};
+use kavka_security::sasl::scram::ScramCredential;
 
 pub trait NodeView: Send + Sync {
     fn node_id(&self) -> i32;
@@ -23,6 +24,8 @@ pub trait NodeView: Send + Sync {
     /// True if the broker might refuse every connection from this address. With `None`, true if it might do
     /// so for some address.
     fn may_shut_out(&self, address: Option<IpAddr>) -> bool;
+
+    fn scram_credentials(&self, user: &str) -> Vec<Arc<ScramCredential>>;
 
     /// True if `is_wanted` holds for one of the ACLs that match the filter.
     fn has_acl(&self, filter: AclFilter<'_>, is_wanted: &dyn Fn(&AccessControlEntry) -> bool) -> bool;

@@ -25,9 +25,10 @@ use kavka_concepts::node_view::NodeView;
 use kavka_security::Principal;
 use kavka_security::acl::{AclOperation, CLUSTER_NAME, ClientIdentity, ResourceType};
 use kavka_security::sasl::SaslClient;
+use kavka_security::sasl::scram::ScramCredential;
 use kavka_telemetry::{info, log_limiter::LogLimiter};
 
-/// A password that was changed or deleted works for this long.
+/// A good login is checked and audited again after this time, or when its user's credentials have changed.
 const LOGIN_LIFETIME: Duration = Duration::from_secs(60);
 const KNOWN_LOGINS_MAX: usize = 10_000;
 const LOGINS_AT_A_TIME: usize = 16;
@@ -45,13 +46,20 @@ pub(super) struct LoginListener {
     pub(super) connector: Connector,
 }
 
+struct KnownLogin {
+    principal: Principal,
+    time: Instant,
+    /// Those of the user, as they were before the broker was asked.
+    credentials: Vec<Arc<ScramCredential>>,
+}
+
 pub(super) struct Gate {
     listener: LoginListener,
     address: Address,
     node: Arc<dyn NodeView>,
     salt: u128,
-    /// The user and the time of each good login, by a salted digest of its `Authorization` header.
-    known: Mutex<HashMap<[u8; 32], (Principal, Instant)>>,
+    /// The good logins, each by a salted digest of its `Authorization` header.
+    known: Mutex<HashMap<[u8; 32], KnownLogin>>,
     logins: Semaphore,
     /// A login first takes a permit of the group to which its client's address hashes, and then one of
     /// `logins`. So the wrong passwords of one address cannot keep all others waiting.
@@ -107,16 +115,17 @@ impl Gate {
         let known = self.known.lock();
         known
             .get(digest)
-            .filter(|(_, time)| time.elapsed() < LOGIN_LIFETIME)
-            .map(|(user, _)| user.clone())
+            .filter(|login| login.time.elapsed() < LOGIN_LIFETIME)
+            .filter(|login| login.credentials == self.node.scram_credentials(&login.principal.name))
+            .map(|login| login.principal.clone())
     }
 
-    fn remember_login(&self, digest: [u8; 32], principal: &Principal) {
+    fn remember_login(&self, digest: [u8; 32], login: KnownLogin) {
         let mut known = self.known.lock();
         if known.len() >= KNOWN_LOGINS_MAX {
             known.clear();
         }
-        known.insert(digest, (principal.clone(), Instant::now()));
+        known.insert(digest, login);
     }
 
     /// Tries the password at the broker with each mechanism of the listener, until the broker accepts one.
@@ -136,6 +145,7 @@ impl Gate {
         if let Some(principal) = self.known_login(&digest) {
             return Ok(principal);
         }
+        let credentials = self.node.scram_credentials(&user);
         let audit = |result| {
             self.node
                 .audit(trail::login("Basic", PORT_NAME, client.to_string(), result))
@@ -160,7 +170,12 @@ impl Gate {
                 Ok(_) => {}
             }
             let principal = Principal::user(user);
-            self.remember_login(digest, &principal);
+            let login = KnownLogin {
+                principal: principal.clone(),
+                time: Instant::now(),
+                credentials,
+            };
+            self.remember_login(digest, login);
             audit(Ok(principal.to_string()));
             return Ok(principal);
         }

@@ -11,6 +11,7 @@ use kavka_network::ConnectionLimits;
 use kavka_network::request_metrics::RequestMetrics;
 use kavka_protocol::ApiKey;
 use kavka_security::acl::{AccessControlEntry, AclFilter, AclOperation, ClientIdentity, ResourceType};
+use kavka_security::sasl::scram::{ScramCredential, ScramMechanism};
 
 pub(super) struct Observation {
     pub(super) broker: Arc<Broker>,
@@ -30,6 +31,12 @@ impl NodeView for Observation {
 
     fn may_shut_out(&self, address: Option<IpAddr>) -> bool {
         self.limits.may_shut_out(address)
+    }
+
+    fn scram_credentials(&self, user: &str) -> Vec<Arc<ScramCredential>> {
+        let image = self.broker.metadata.load();
+        let credential = |mechanism| image.scram.credential(mechanism, user).cloned();
+        ScramMechanism::ALL.into_iter().filter_map(credential).collect()
     }
 
     fn has_acl(&self, filter: AclFilter<'_>, is_wanted: &dyn Fn(&AccessControlEntry) -> bool) -> bool {
