@@ -84,7 +84,6 @@ def main() -> None:
             *statements.TESTS,
             rights.console_allows_what_the_tools_allow,
         ]
-        tests += [guards.changed_password_ends_the_session] if os.environ.get("KAVKA_LONG") else []
     for test in tests:
         results.check("console", test.__name__.replace("_", " "), test)
     if AGAINST == "kavka":

@@ -140,7 +140,7 @@ def changed_password_ends_the_session() -> None:
             "--add-config",
             changed,
         )
-        wait_for("the end of the session", lambda: bob.get("brokers").status == 401)
+        bob.get("brokers").says("no longer accept your login", 401)
 
 
 def acl_that_names_a_host_cannot_be_evaded() -> None:
@@ -308,6 +308,7 @@ TESTS = [
     forged_requests_change_and_read_nothing,
     one_peer_does_not_lock_the_others_out,
     only_a_valid_login_gets_in,
+    changed_password_ends_the_session,
     acl_that_names_a_host_cannot_be_evaded,
     other_addresses_need_a_login_with_tls,
     https_behind_a_proxy,

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::fields::Fields;
 use super::gate::entrance::{self, LoginPage};
-use super::gate::{Browser, Entrance, Session, addresses, sign_on};
+use super::gate::{Browser, Entrance, Session, addresses, recheck, sign_on};
 use super::link::Link;
 use super::pages::{self, Effect, Route};
 use super::reply::{ConsoleResult, Problem, ProblemKind, Reply};
@@ -229,9 +229,16 @@ impl Console {
 
     async fn log_in(&self, browser: Browser, query: &Fields, request: Request) -> Response {
         let wanted = page_after_login(query);
+        let replaced = entrance::session_of(self, request.headers(), browser);
         let form = form_of(request, &SMALL_FORM).await.unwrap_or_default();
         match entrance::log_in_with_password(self, &form, browser).await {
-            Ok(cookie) => responses::redirect(&wanted.to_string(), Some(&cookie)),
+            Ok(cookie) => {
+                // The browser forgets the old cookie, so nobody could log out of its session any more.
+                if let Some(session) = &replaced {
+                    self.sessions.end(session);
+                }
+                responses::redirect(&wanted.to_string(), Some(&cookie))
+            }
             Err(problem) => self.login_page_after(&problem, &wanted, &form),
         }
     }
@@ -320,6 +327,7 @@ fn link_without(path: &'static str, query: &Fields, left_out: &[&str]) -> Link {
 async fn show(route: &Route, visit: &Visit) -> ConsoleResult {
     // A page shows a failed request as a missing part, and goes on. So a login that the brokers no longer
     // accept must fail here, before the page begins.
+    recheck::check_password(&visit.console, &visit.session).await?;
     visit.cluster.make_first_contact().await?;
     addresses::check_acls(&visit.console, &visit.session, &visit.cluster, visit.browser).await?;
     (route.handle)(visit).await

@@ -446,8 +446,7 @@ fn console_at_another_listener_gets_nothing_from_the_registry() {
     namesake.get("schemas").says(403, "a login at the listener USERS");
 }
 
-#[test]
-fn export_ends_when_the_password_of_its_user_is_changed() {
+fn node_with_scram() -> (Node, [Port; 4]) {
     let module = "org.apache.kafka.common.security.scram.ScramLoginModule required;";
     let scram = [
         (
@@ -456,7 +455,54 @@ fn export_ends_when_the_password_of_its_user_is_changed() {
         ),
         ("listener.name.users.scram-sha-256.sasl.jaas.config", module),
     ];
-    let (node, ports) = node_with_users("USERS", &scram);
+    node_with_users("USERS", &scram)
+}
+
+#[test]
+fn console_and_registry_refuse_the_next_request_after_a_new_password_or_a_deletion() {
+    let (node, ports) = node_with_scram();
+    let alter = |change: &str| {
+        assert_eq!(
+            tool::run(node.address(), &format!("configs --alter --user ada {change}")).code,
+            0
+        );
+    };
+    let set_password = |password: &str| alter(&format!("--add-config SCRAM-SHA-256=[password={password}]"));
+    let log_in = |visitor: &mut Visitor, password| {
+        let login = [
+            ("user", "ada"),
+            ("password", password),
+            ("mechanism", "SCRAM-SHA-256"),
+        ];
+        visitor.send("POST", "login", &login).says(303, "");
+        visitor.get("topics").says(200, "ada");
+    };
+    let is_let_in = |login: &str| Http::to(&ports[0]).with_login(login).get("/subjects").is_array();
+    set_password("old");
+    let (mut ada, mut earlier) = (Visitor::at(&ports[1]), Visitor::at(&ports[1]));
+    log_in(&mut ada, "old");
+    earlier.cookie = ada.cookie.clone();
+    log_in(&mut ada, "old");
+    assert_eq!(earlier.get("topics").status, 401);
+    let form = ada.get("user-password");
+    let namesake = [("user", "ada"), ("password", "x"), ("mechanism", "SCRAM-SHA-256")];
+    ada.submit("user-password", &form, &namesake).says(400, "already");
+    wait_until("the registry serves", || is_let_in("ada:old"));
+
+    set_password("new");
+    ada.get("topics").says(401, "no longer accept your login");
+    assert!(!is_let_in("ada:old") && is_let_in("ada:new"));
+
+    log_in(&mut ada, "new");
+    alter("--delete-config SCRAM-SHA-256");
+    assert!(!is_let_in("ada:new"));
+    set_password("new");
+    ada.get("topics").says(401, "no longer accept your login");
+}
+
+#[test]
+fn export_ends_when_the_password_of_its_user_is_changed() {
+    let (node, ports) = node_with_scram();
     let set_password = |password: &str| {
         let line = format!("configs --alter --user ada --add-config SCRAM-SHA-256=[password={password}]");
         assert_eq!(tool::run(node.address(), &line).code, 0);

@@ -6,7 +6,7 @@
 //! sign_on/    logins at an identity provider, by OpenID Connect
 //! sessions    who is logged in, behind which cookie, and with which client
 //! addresses   keeps a browser from gaining permissions by the console's address
-//! recheck     notices that a user is no longer let in, while a long response runs
+//! recheck     notices that a user is no longer let in, before a page and while a long response runs
 //! ```
 
 pub(super) mod addresses;

@@ -1,23 +1,34 @@
-//! Notices that a user is no longer let in, while a long response runs.
+//! Notices that a user is no longer let in: before each page, and while a long response runs.
 //!
-//! A broker checks ACLs with each fetch, but a password or a token only when a connection is made. So a new
-//! client logs in again and again. Searches and live views need none of this: they consist of short requests,
-//! each of which passes the gate.
+//! A broker checks ACLs with each request, but a password or a token only when a connection is made. So a new
+//! client logs in again and again. Searches and live views consist of short requests, which count as pages.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Browser, Session, addresses, sign_on};
-use crate::reply::{Problem, ProblemKind};
+use super::{Browser, Entrance, Session, addresses, sign_on};
+use crate::reply::{ConsoleResult, Problem, ProblemKind};
 use crate::server::Console;
 use kavka_client::LoginFailure;
-use kavka_cluster_client::ClusterError;
+use kavka_cluster_client::{ClusterError, Route};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// A login that can be neither confirmed nor refuted is trusted for this long, since a broker may restart.
 const DOUBT_MAX: Duration = Duration::from_secs(30);
+
+/// Fails if the session's password has been changed or deleted. Other failures are left to the page, which
+/// may still reach other brokers. The limit on the age of a session's client bounds that doubt.
+pub(crate) async fn check_password(console: &Console, session: &Session) -> ConsoleResult<()> {
+    if !matches!(console.entrance, Entrance::Password(_)) {
+        return Ok(());
+    }
+    match session.new_client().handshake(Route::Any).await {
+        Err(error @ ClusterError::Login(_, LoginFailure::Refused)) => Err(error.into()),
+        _ => Ok(()),
+    }
+}
 
 /// Returns a sentence with the reason, once the user of `session` would not be let in any more.
 pub(crate) async fn until_shut_out(console: &Rc<Console>, session: &Rc<Session>, browser: Browser) -> String {

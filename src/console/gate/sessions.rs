@@ -15,8 +15,8 @@ use kavka_security::sasl::secrets_are_equal;
 
 pub(super) const LIFETIME_MS: i64 = 12 * 3_600_000;
 const IDLE_MS_MAX: i64 = 3_600_000;
-/// A session's Kafka client is replaced after this time. A broker checks a password only when a connection is
-/// made, so only a new client finds out that the password was changed.
+/// A session's Kafka client is replaced after this time. A broker checks a password or a token only when a
+/// connection is made, so no page relies on an older check than this.
 const CLIENT_LIFETIME_MS: i64 = 30_000;
 const SESSIONS_MAX: usize = 256;
 /// This keeps one user from pushing out the sessions of the others.

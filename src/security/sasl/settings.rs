@@ -194,6 +194,8 @@ impl SaslClient {
     }
 
     /// Logs in as a user with PLAIN or SCRAM. Returns `None` for any other mechanism.
+    ///
+    /// This is for a person's session, which must not come back when its deleted user is created again.
     pub fn with_password(name: &str, username: &str, password: &str) -> Option<Self> {
         let login = PasswordLogin {
             username: username.to_owned(),
@@ -202,7 +204,9 @@ impl SaslClient {
         };
         let mechanism: Arc<dyn ClientMechanism> = match MechanismKind::parse("sasl.mechanism", name).ok()? {
             MechanismKind::Plain => Arc::new(PlainClient::new(login)),
-            MechanismKind::Scram(scram) => Arc::new(ScramClient::new(scram, login, random_nonce)),
+            MechanismKind::Scram(scram) => {
+                Arc::new(ScramClient::new(scram, login, random_nonce).for_one_credential())
+            }
             MechanismKind::OAuthBearer | MechanismKind::Gssapi => return None,
         };
         Some(Self {

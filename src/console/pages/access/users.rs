@@ -20,7 +20,7 @@ use kavka_cluster_client::admin::scram::{NewCredential, ScramUser};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::ConfigResource;
 use kavka_concepts::web_port::PASSWORD_MECHANISMS;
-use kavka_security::acl::AclOperation::{Alter, Describe, DescribeConfigs};
+use kavka_security::acl::AclOperation::{self, Alter, Describe, DescribeConfigs};
 use kavka_security::sasl::scram::{MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism};
 
 pub(super) async fn list(visit: &Visit) -> ConsoleResult {
@@ -184,7 +184,10 @@ fn page(visit: &Visit, offered: Option<&[&str]>) -> Page {
         [] => "No listener is known to offer SCRAM.".to_owned(),
         names => format!("The listeners offer {}.", names.join(" and ")),
     });
-    let hint = "It replaces the user's password for this mechanism. One for the other mechanism stays valid.";
+    let hint = user.map(|_| {
+        "It replaces the password for this mechanism, and ends its sessions in the console. Applications keep \
+         their open connections."
+    });
     let form = forms::post(
         visit,
         &action,
@@ -195,7 +198,7 @@ fn page(visit: &Visit, offered: Option<&[&str]>) -> Page {
                     input name="user" value=[typed("user")] autocomplete="off" spellcheck="false" required;
                 })),
             }
-            (forms::field("Password", Some(hint), html! {
+            (forms::field("Password", hint, html! {
                 input type="password" name="password" autocomplete="new-password" required;
             }))
             .row {
@@ -224,6 +227,17 @@ async fn set_password(visit: &Visit, offered: Option<&[&str]>) -> ConsoleResult 
     let user = visit.query.exact("user").or(visit.form.text("user"));
     let user = user.ok_or_else(|| Problem::invalid("Name the user."))?;
     let mechanism = mechanism_of(&visit.form)?;
+    // Whoever adds a user does not mean to lock out another of that name.
+    if visit.query.exact("user").is_none()
+        && mechanisms_of_user(visit, user, Alter)
+            .await?
+            .contains(&Some(mechanism))
+    {
+        return Err(Problem::invalid(format!(
+            "{user} has a password for {} already. \"Set password\" in the list of users replaces it.",
+            mechanism.name()
+        )));
+    }
     let credential = NewCredential {
         mechanism,
         iterations: visit.form.number("iterations")?.unwrap_or(MIN_ITERATIONS),
@@ -244,20 +258,28 @@ async fn set_password(visit: &Visit, offered: Option<&[&str]>) -> ConsoleResult 
     Ok(Reply::Done(Link::to(USERS.path), done))
 }
 
+/// `needed` is the permission on the cluster that a denial names.
+async fn mechanisms_of_user(
+    visit: &Visit,
+    user: &str,
+    needed: AclOperation,
+) -> ConsoleResult<Vec<Option<ScramMechanism>>> {
+    let found = visit.cluster.describe_scram_users(Some(user)).await;
+    let Some(found) = found.explain_denial(&[Need::Cluster(needed)])?.pop() else {
+        return Ok(Vec::new());
+    };
+    Ok(found
+        .credentials?
+        .into_iter()
+        .map(|(mechanism, _)| mechanism)
+        .collect())
+}
+
 /// Asks whether a password is really to be deleted, and says what follows from that.
 pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let (user, mechanism) = (visit.query.required("user")?, mechanism_of(&visit.query)?);
-    let found = visit
-        .cluster
-        .describe_scram_users(Some(user))
-        .await
-        .explain_denial(&[Need::Cluster(Describe)])?
-        .pop();
-    let credentials = match found {
-        Some(found) => found.credentials?,
-        None => Vec::new(),
-    };
-    if !credentials.iter().any(|(each, _)| *each == Some(mechanism)) {
+    let mechanisms = mechanisms_of_user(visit, user, Describe).await?;
+    if !mechanisms.contains(&Some(mechanism)) {
         return Err(Problem::not_found(format!(
             "{user} has no password for {}.",
             mechanism.name()
@@ -269,10 +291,10 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
         html! {
             (widgets::facts(&[("User", text::name(user)), ("Mechanism", html! { (mechanism.name()) })]))
             (widgets::notice(Tone::Warn, html! {
-                @if credentials.len() > 1 { "The user can still log in with the other mechanism." }
-                @else { "The user can no longer log in with SCRAM." }
-                " Open connections, ACLs and quotas stay. You can "
-                a href=(Link::to("clients-close").with("user", user)) { "close the connections" } " afterwards."
+                @if mechanisms.len() > 1 { "The user can still log in with the other mechanism." }
+                @else { "The user can no longer log in with SCRAM, and loses its delegation tokens." }
+                " The connections that have logged in with this password end. ACLs and quotas stay."
+                @if visit.console.node.is_none() { " Brokers of Apache Kafka keep open connections and tokens." }
                 @if visit.session.user.as_deref() == Some(user) { " " strong { "This is your own user." } }
             }))
             (forms::confirm("Delete the password", &Link::to(USERS.path)))

@@ -22,6 +22,7 @@ pub struct ScramClient {
     new_nonce: NonceSource,
     /// All nodes send the same salt, so one derivation serves all connections.
     cache: Arc<Mutex<SaltedPassword>>,
+    keeps_first_salt: bool,
     state: ScramClientState,
 }
 
@@ -30,6 +31,8 @@ struct SaltedPassword {
     salt: Vec<u8>,
     iterations: i32,
     bytes: Vec<u8>,
+    /// If true, it is not derived again for another salt.
+    is_final: bool,
 }
 
 /// `bare` is the first message without the GS2 header (`client-first-message-bare` in RFC 5802).
@@ -51,7 +54,17 @@ impl ScramClient {
             login,
             new_nonce,
             cache: Arc::default(),
+            keeps_first_salt: false,
             state: ScramClientState::Initial,
+        }
+    }
+
+    /// After its first login, this client is refused once its credential has been stored anew, even with the
+    /// same password, because each credential has a salt of its own.
+    pub(in crate::sasl) fn for_one_credential(self) -> Self {
+        Self {
+            keeps_first_salt: true,
+            ..self
         }
     }
 
@@ -99,7 +112,7 @@ impl ScramClient {
 
     fn salted_password(&self, salt: &[u8], iterations: i32) -> Vec<u8> {
         let mut cache = self.cache.lock();
-        if cache.salt != salt || cache.iterations != iterations {
+        if !cache.is_final && (cache.salt != salt || cache.iterations != iterations) {
             let bytes = self
                 .mechanism
                 .salted_password(&self.login.password, salt, iterations);
@@ -107,6 +120,7 @@ impl ScramClient {
                 salt: salt.to_vec(),
                 iterations,
                 bytes,
+                is_final: false,
             };
         }
         cache.bytes.clone()
@@ -126,7 +140,10 @@ impl ClientExchange for ScramClient {
             ScramClientState::SentFirst { nonce, bare } => self.final_message(nonce, bare, challenge)?,
             ScramClientState::SentFinal { server_signature } => {
                 return match parse_server_final(challenge) {
-                    Some(signature) if secrets_are_equal(&signature, server_signature) => Ok(None),
+                    Some(signature) if secrets_are_equal(&signature, server_signature) => {
+                        self.cache.lock().is_final = self.keeps_first_salt;
+                        Ok(None)
+                    }
                     _ => Err(invalid("the server did not prove that it has the credential")),
                 };
             }
