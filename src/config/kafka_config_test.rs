@@ -384,7 +384,8 @@ fn stock_server_properties_start_unchanged() {
         texts(&config.advertised_controller_listeners),
         ["CONTROLLER://localhost:9093"]
     );
-    assert_eq!(config.log_dirs, [PathBuf::from("/tmp/kraft-combined-logs")]);
+    assert!(config.listeners.iter().all(|it| it.host == "localhost"));
+    assert_eq!(config.log_dirs, [PathBuf::from("./kavka-sample-data")]);
     assert!(
         config.warnings().is_empty(),
         "values that equal the defaults are no reason to warn: {:?}",
