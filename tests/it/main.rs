@@ -64,6 +64,7 @@ mod restart;
 mod restart_topics;
 mod roles;
 mod round_trips;
+mod safeguards;
 mod sasl;
 mod schema_registry;
 mod schema_tools;
