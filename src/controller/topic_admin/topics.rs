@@ -17,7 +17,6 @@ use kavka_config::describe::{self, DescribedConfig};
 use kavka_config::{KafkaConfig, topic_config};
 use kavka_metadata::partition::directory_id;
 use kavka_metadata::{ConfigResourceType, LeaderRecoveryState, PartitionRegistration, TopicImage};
-use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use kavka_protocol::messages::TopicName;
 use kavka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kavka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
@@ -576,6 +575,7 @@ impl ControllerState {
         let Some(topic) = self.image().topics.by_name(request.name.as_str()) else {
             return Err(ErrorCode::UnknownTopicOrPartition.into());
         };
+        self.check_topic_may_grow(&topic.name)?;
         let existing = topic.partitions.len();
         let additional = checked_additional_count(topic, request)?;
         context.charge_partitions(additional)?;
@@ -713,11 +713,6 @@ fn requested_deletions<'a>(
 /// Returns how many partitions the request adds to the topic, or why it must not add them.
 fn checked_additional_count(topic: &TopicImage, request: &CreatePartitionsTopic) -> Result<usize, ApiError> {
     let invalid = |message: String| ApiError::new(ErrorCode::InvalidPartitions, message);
-    if *topic.name == *REMOTE_LOG_METADATA_TOPIC {
-        let reason =
-            "With more partitions in this topic, brokers would no longer find their remote segments.";
-        return Err(invalid(reason.to_owned()));
-    }
     let existing = topic.partitions.len();
     let wanted = usize::try_from(request.count).unwrap_or(0);
     // A negative count is not the same as 0, although `wanted` is 0 for both.

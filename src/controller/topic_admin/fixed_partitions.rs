@@ -1,0 +1,47 @@
+//! Keeps partitions from being added to the topics whose number of partitions must never change. Pure.
+//!
+//! Apache Kafka adds them, and partitions cannot be removed again.
+
+use crate::state::ControllerState;
+use kavka_concepts::copy_append::MIRROR_STATE_TOPIC;
+use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
+use kavka_protocol::{ApiError, ErrorCode};
+
+impl ControllerState {
+    pub(super) fn check_topic_may_grow(&self, topic: &str) -> Result<(), ApiError> {
+        let of_registry = self
+            .effective_config()
+            .get::<String>("kavka.schema.registry.topic");
+        let harm = if is_internal(topic) {
+            "coordinators would no longer find the state that they have stored"
+        } else if topic == REMOTE_LOG_METADATA_TOPIC {
+            "brokers would no longer find their remote segments"
+        } else if topic == "_schemas" || of_registry.is_ok_and(|name| name == topic) {
+            "the schema registry would no longer start"
+        } else if topic == MIRROR_STATE_TOPIC {
+            "mirrors would still use only the first"
+        } else {
+            return Ok(());
+        };
+        let message = format!("With more partitions in {topic}, {harm}.");
+        Err(ApiError::new(ErrorCode::InvalidPartitions, message))
+    }
+}
+
+#[cfg(test)]
+mod fixed_partitions_test {
+    use super::*;
+    use crate::test_support::Fixture;
+
+    #[test]
+    fn topic_of_the_registry_is_known_by_the_setting_too() {
+        let fixture = Fixture::new(&[("kavka.schema.registry.topic", "contracts")]);
+        for (topic, may_grow) in [("contracts", false), ("_schemas", false), ("__heartbeats", true)] {
+            assert_eq!(
+                fixture.state.check_topic_may_grow(topic).is_ok(),
+                may_grow,
+                "{topic}"
+            );
+        }
+    }
+}
