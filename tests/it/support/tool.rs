@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::SocketAddr;
+use std::os::unix::process::CommandExt;
 use std::process::{Child, Stdio};
 use std::sync::{Arc, Mutex};
 
@@ -27,11 +28,15 @@ pub fn words(line: &str) -> Vec<String> {
     masked.split(' ').map(|word| word.replace('\0', " ")).collect()
 }
 
-/// `line` is split at its blanks, and its first word names the tool.
+/// `line` is split at its blanks, and its first word names the tool, or a script such as `kafka-topics.sh`.
 fn spawn(address: SocketAddr, line: &str, stdin: &[u8]) -> Child {
     let (name, flags) = line.split_once(' ').unwrap();
     let mut command = kavka_command(&[]);
-    command.args([name, "--bootstrap-server", &address.to_string()]);
+    match name.starts_with("kafka-") {
+        true => command.arg0(name),
+        false => command.arg(name),
+    };
+    command.args(["--bootstrap-server", &address.to_string()]);
     let mut child = command.args(words(flags)).stdin(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(stdin).unwrap();
     child
