@@ -81,4 +81,5 @@ mod tls;
 mod tool_delays;
 mod tool_endings;
 mod tool_input;
+mod tool_scope;
 mod waiting_requests;
