@@ -26,7 +26,8 @@ use kavka_concepts::refusals::{Example, bounded};
 use kavka_config::{CurrentConfig, KafkaConfig};
 use kavka_controller::{ControllerContext, ControllerService, HeartbeatConnection};
 use kavka_coordinator::group::GroupCoordinatorService;
-use kavka_coordinator::share::{LatestOffsets, ShareCoordinatorService, SharePersister};
+use kavka_coordinator::leader_offsets::LeaderOffsets;
+use kavka_coordinator::share::{ShareCoordinatorService, SharePersister};
 use kavka_coordinator::transaction::{LocalMarkerWriter, TransactionCoordinatorService, TransactionVerifier};
 use kavka_io::clock::Clock;
 use kavka_metadata::MetadataCache;
@@ -72,7 +73,7 @@ pub struct Broker {
     /// Reaches the share coordinator of any share partition, on this node or another.
     pub share_persister: SharePersister,
     pub share_partitions: Arc<SharePartitionService>,
-    pub latest_offsets: LatestOffsets,
+    pub latest_offsets: LeaderOffsets,
     /// Ends transactions on partitions of this node.
     pub markers: Arc<LocalMarkerWriter>,
     /// The last metadata offset that this node's broker has acted on.

@@ -12,6 +12,7 @@
 pub(crate) mod broker_channel;
 pub mod futures;
 pub mod group;
+pub mod leader_offsets;
 pub mod partition_for;
 pub mod runtime;
 pub mod share;

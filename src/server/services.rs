@@ -15,10 +15,9 @@ use kavka_api::{Broker, auto_topic_creation};
 use kavka_client_metrics::ClientMetrics;
 use kavka_config::{CurrentConfig, LogConfig};
 use kavka_coordinator::group::{GroupConfig, GroupCoordinatorService};
+use kavka_coordinator::leader_offsets::LeaderOffsets;
 use kavka_coordinator::runtime::ReplicaLog;
-use kavka_coordinator::share::{
-    LatestOffsets, ShareCoordinatorConfig, ShareCoordinatorService, SharePersister,
-};
+use kavka_coordinator::share::{ShareCoordinatorConfig, ShareCoordinatorService, SharePersister};
 use kavka_coordinator::transaction::{
     BrokerDirectory, LocalMarkerWriter, MarkerRouter, TransactionConfig, TransactionCoordinatorParts,
     TransactionCoordinatorService, TransactionVerifier,
@@ -81,6 +80,7 @@ fn build_broker(
     });
     // A new coordinator asks the former one whether it has resigned, before it lets transactions begin.
     transactions.reach_predecessors_through(brokers.clone());
+    group_coordinator.learn_log_starts_from(LeaderOffsets::earliest(replicas.clone(), brokers.clone()));
     let share_persister = SharePersister::new(share_coordinator.clone(), brokers.clone());
     let share_partitions = SharePartitionService::new(SharePartitionParts {
         config: current_config.clone(),
@@ -120,7 +120,7 @@ fn build_broker(
         share_persister,
         share_partitions,
         share_coordinator,
-        latest_offsets: LatestOffsets::new(replicas.clone(), brokers.clone()),
+        latest_offsets: LeaderOffsets::latest(replicas.clone(), brokers.clone()),
         producer_ids,
         quotas: Arc::new(ClientQuotas::new(config, clock.clone())),
         transaction_verifier: TransactionVerifier::new(replicas, transactions.clone(), brokers, config),

@@ -12,6 +12,8 @@ use kavka_metadata::MetadataImage;
 use kavka_metadata::configs::{ConfigResource, ConfigResourceType};
 use kavka_record::Compression;
 
+const YEAR_MS: i64 = 365 * 86_400_000;
+
 /// `group.consumer.migration.policy`: the directions in which a group with members may change its protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MigrationPolicy {
@@ -96,6 +98,8 @@ pub struct GroupConfig {
     pub share: ShareGroupConfig,
     pub offset_metadata_max_bytes: usize,
     pub offsets_retention_ms: i64,
+    /// How long an offset stays that its partition has not passed. A retention that was set holds for all.
+    pub offsets_retention_max_ms: i64,
     pub offsets_retention_check_interval_ms: i64,
     /// The time that any operation, not only an offset commit, may take to be committed.
     pub offsets_commit_timeout_ms: i32,
@@ -150,6 +154,7 @@ impl GroupConfig {
 
     pub fn new(config: &KafkaConfig) -> Self {
         let size = |value: i32| usize::try_from(value).unwrap_or(0);
+        let offsets_retention_ms = i64::from(config.offsets_retention_minutes) * 60 * 1000;
         Self {
             group_min_session_timeout_ms: config.group_min_session_timeout_ms,
             group_max_session_timeout_ms: config.group_max_session_timeout_ms,
@@ -182,7 +187,11 @@ impl GroupConfig {
                 .any(|protocol| protocol.eq_ignore_ascii_case("consumer")),
             share: ShareGroupConfig::new(config),
             offset_metadata_max_bytes: size(config.offset_metadata_max_bytes),
-            offsets_retention_ms: i64::from(config.offsets_retention_minutes) * 60 * 1000,
+            offsets_retention_ms,
+            offsets_retention_max_ms: match config.original("offsets.retention.minutes") {
+                Some(_) => offsets_retention_ms,
+                None => YEAR_MS,
+            },
             offsets_retention_check_interval_ms: config.offsets_retention_check_interval_ms,
             offsets_commit_timeout_ms: config.offsets_commit_timeout_ms,
             offsets_load_buffer_size: size(config.offsets_load_buffer_size),

@@ -39,7 +39,11 @@ impl Default for GroupConfig {
     /// Kafka's defaults.
     fn default() -> Self {
         static DEFAULTS: std::sync::LazyLock<KafkaConfig> = std::sync::LazyLock::new(|| {
-            KafkaConfig::development_with(&[("group.initial.rebalance.delay.ms", "3000")]).unwrap()
+            KafkaConfig::development_with(&[
+                ("group.initial.rebalance.delay.ms", "3000"),
+                ("offsets.retention.minutes", "10080"),
+            ])
+            .unwrap()
         });
         Self::new(&DEFAULTS)
     }
@@ -48,7 +52,7 @@ impl Default for GroupConfig {
 impl GroupShard {
     /// The tombstones of a whole round of expiry, which must fit into one slice.
     pub fn expire(&self, now_ms: i64) -> Vec<GroupRecord> {
-        let (records, next) = self.expired_from(None, now_ms);
+        let (records, next) = self.expired_from(None, now_ms, &mut Default::default());
         assert_eq!(next, None);
         records
     }

@@ -7,7 +7,8 @@
 //! mentions.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use tokio::runtime::Handle;
 use uuid::Uuid;
@@ -21,6 +22,8 @@ use super::shard::groups::MemberClaim;
 use super::shard::{GroupOutcome, GroupReply, GroupShard};
 use super::share::ShareGroupWork;
 use super::streams::service::StreamsCounters;
+use crate::futures::join_all;
+use crate::leader_offsets::LeaderOffsets;
 use crate::runtime::driver::AppendConfig;
 use crate::runtime::{
     CoordinatorRuntime, OperationContext, Outcome, PartitionLog, RuntimeConfig, TopicChanges, TransactionEnd,
@@ -62,6 +65,7 @@ pub struct GroupCoordinatorService {
     pub(super) executor: Handle,
     /// What the service keeps for share groups, outside the shards.
     pub(super) share: ShareGroupWork,
+    log_starts: OnceLock<LeaderOffsets>,
 }
 
 impl GroupCoordinatorService {
@@ -111,7 +115,38 @@ impl GroupCoordinatorService {
             share: ShareGroupWork::default(),
             assignor_lines: AssignorLines::default(),
             executor,
+            log_starts: OnceLock::new(),
         })
+    }
+
+    /// Starts a task that tells each shard the log start offsets for which its expiry waits.
+    pub fn learn_log_starts_from(self: &Arc<Self>, leaders: LeaderOffsets) {
+        self.log_starts.get_or_init(|| leaders);
+        let interval = Duration::from_millis(self.config.offsets_retention_check_interval_ms.unsigned_abs());
+        let weak = Arc::downgrade(self);
+        self.runtime.repeat_in_each_partition(interval, move |partition| {
+            let service = weak.upgrade()?;
+            Some(async move { service.learn_log_starts(partition).await })
+        });
+    }
+
+    /// After a failure the offsets stay, and the next round of expiry asks again.
+    async fn learn_log_starts(&self, partition: i32) {
+        let wanted = self.runtime.write(partition, |shard, _| {
+            Ok(Outcome::of(shard.take_wanted_log_starts()))
+        });
+        let (Ok(wanted), Some(leaders)) = (wanted.await, self.log_starts.get()) else {
+            return;
+        };
+        let asked = wanted
+            .into_iter()
+            .map(|(id, name)| async move { Some((id, leaders.of(name).await.ok()?)) });
+        let answers = join_all(asked.collect()).await;
+        let told = self.runtime.write(partition, |shard, _| {
+            shard.expiry.log_starts.extend(answers.into_iter().flatten());
+            Ok(Outcome::of(()))
+        });
+        let _ = told.await;
     }
 
     /// `group.consumer.assignment.interval.ms`, for groups that have none of their own.

@@ -9,12 +9,10 @@
 //! | `shard` | the share partitions of one partition of the topic: epochs, snapshots and updates |
 //! | `persister` | for partition leaders and group coordinators: finds the coordinator and retries |
 //! | `broker_requests` | the operations as requests to another broker |
-//! | `latest_offsets` | asks leaders for their high watermarks, to compute a group's lag |
 //! | `records`, `config`, `metrics` | the record format, the settings and the metrics |
 
 mod broker_requests;
 mod config;
-mod latest_offsets;
 mod metrics;
 mod persister;
 mod records;
@@ -24,7 +22,6 @@ mod state;
 mod state_batches;
 
 pub use config::ShareCoordinatorConfig;
-pub use latest_offsets::LatestOffsets;
 pub use persister::SharePersister;
 pub use service::ShareCoordinatorService;
 pub use state::{NO_OFFSET, SharePartitionKey, StateAnswer, StateOperation, StateUpdate, StoredState};

@@ -4,8 +4,15 @@
 //! of `EXPIRY_SLICE` entries, so that requests are served in between.
 //!
 //! Each kind of group says when the retention of an offset starts: `GroupKind::retention_start_ms`.
+//!
+//! Unless the retention was set, an offset outlasts it while the group could still continue there. Even an
+//! offset at the log end counts, because records may come at any time. A round notes the partitions of such
+//! offsets, the service asks their leaders, and the next round removes the offsets below the log start.
 
 use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use uuid::Uuid;
 
 use super::{OffsetAndMetadata, OffsetKey};
 use crate::group::records::GroupRecord;
@@ -14,11 +21,15 @@ use crate::group::shard::timers::GroupTimer;
 use crate::group::shard::{GroupOutcome, GroupShard};
 use crate::runtime::TimerEvent;
 use crate::runtime::shard::EXPIRY_SLICE;
+use kavka_log::TopicPartition;
 use kavka_protocol::StrBytes;
 use kavka_telemetry::info;
 
 /// By default, a consumer notices a new partition within five minutes.
 const PROVISIONAL_START_MS: i64 = 3_600_000;
+
+/// A topic id and an index.
+type PartitionId = (Uuid, i32);
 
 #[derive(Debug, Default)]
 pub struct ExpiryRound {
@@ -26,6 +37,10 @@ pub struct ExpiryRound {
     next: Option<OffsetKey>,
     /// How many tombstones the round has made so far.
     tombstones: usize,
+    /// The partitions whose log start offsets decide whether an offset expires.
+    wanted: BTreeSet<PartitionId>,
+    /// The answers since the last round.
+    pub log_starts: BTreeMap<PartitionId, i64>,
 }
 
 impl GroupShard {
@@ -33,7 +48,9 @@ impl GroupShard {
     /// called with the result of that write.
     pub fn expire_next_slice(&mut self, now_ms: i64) -> GroupOutcome<()> {
         let from = self.expiry.next.take();
-        let (records, next) = self.expired_from(from, now_ms);
+        let mut wanted = std::mem::take(&mut self.expiry.wanted);
+        let (records, next) = self.expired_from(from, now_ms, &mut wanted);
+        self.expiry.wanted = wanted;
         self.expiry.tombstones += records.len();
         // If the slice is not committed, the round goes on after the usual interval.
         let interval = GroupTimer::Expiration.after(self.config.offsets_retention_check_interval_ms);
@@ -49,11 +66,24 @@ impl GroupShard {
         }
         // The round is complete.
         self.forget_unused_topic_names();
+        self.expiry.log_starts.clear();
         let tombstones = std::mem::take(&mut self.expiry.tombstones);
         if tombstones > 0 {
             info!(tombstones, "expired offsets and groups");
         }
         outcome
+    }
+
+    pub fn take_wanted_log_starts(&mut self) -> Vec<(PartitionId, TopicPartition)> {
+        let named = std::mem::take(&mut self.expiry.wanted)
+            .into_iter()
+            .filter_map(|(id, index)| {
+                Some((
+                    (id, index),
+                    TopicPartition::new(self.image.topics.name_of(id)?, index),
+                ))
+            });
+        named.collect()
     }
 
     /// Returns tombstones for the expired offsets of one slice and for each unused group that has no offset
@@ -62,6 +92,7 @@ impl GroupShard {
         &self,
         from: Option<OffsetKey>,
         now_ms: i64,
+        wanted: &mut BTreeSet<PartitionId>,
     ) -> (Vec<GroupRecord>, Option<OffsetKey>) {
         let from = from.unwrap_or_else(|| OffsetKey::first_of(&StrBytes::new()));
         let (mut records, mut examined) = (Vec::new(), 0);
@@ -89,7 +120,7 @@ impl GroupShard {
                 let is_lapsed_start = offset.is_provisional
                     && now_ms.saturating_sub(offset.commit_timestamp_ms) >= PROVISIONAL_START_MS
                     && !*has_committed;
-                let is_expired = is_lapsed_start || self.is_expired(group, key, offset, now_ms);
+                let is_expired = is_lapsed_start || self.is_expired(group, key, offset, now_ms, wanted);
                 match is_expired && !self.offsets.is_in_open_transaction(key) {
                     true => records.push(GroupRecord::offset_tombstone(key)),
                     false => keeps_an_offset = true,
@@ -102,13 +133,34 @@ impl GroupShard {
         (records, None)
     }
 
-    fn is_expired(&self, group: &Group, key: &OffsetKey, offset: &OffsetAndMetadata, now_ms: i64) -> bool {
-        let start_ms = group.retention_start_ms(offset.commit_timestamp_ms);
-        let is_old = start_ms.is_some_and(|start_ms| {
-            let default_ms = start_ms.saturating_add(self.config.offsets_retention_ms);
-            now_ms >= offset.expire_timestamp_ms.unwrap_or(default_ms)
-        });
-        is_old && !group.is_subscribed_to(&key.topic)
+    fn is_expired(
+        &self,
+        group: &Group,
+        key: &OffsetKey,
+        offset: &OffsetAndMetadata,
+        now_ms: i64,
+        wanted: &mut BTreeSet<PartitionId>,
+    ) -> bool {
+        let Some(start_ms) = group.retention_start_ms(offset.commit_timestamp_ms) else {
+            return false;
+        };
+        let is_past = |retention_ms| {
+            now_ms
+                >= offset
+                    .expire_timestamp_ms
+                    .unwrap_or(start_ms.saturating_add(retention_ms))
+        };
+        if !is_past(self.config.offsets_retention_ms) || group.is_subscribed_to(&key.topic) {
+            return false;
+        }
+        match self.image.topics.id_of(&key.topic) {
+            Some(id) if offset.is_of(id) && !is_past(self.config.offsets_retention_max_ms) => {
+                wanted.insert((id, key.partition));
+                let log_start = self.expiry.log_starts.get(&(id, key.partition));
+                log_start.is_some_and(|start| offset.committed_offset < *start)
+            }
+            _ => true,
+        }
     }
 }
 

@@ -141,3 +141,34 @@ fn offsets_stay_while_the_topics_of_a_pattern_are_unknown() {
     assert!(fixture.group().regexes().is_empty());
     assert_eq!(fixture.shard.expire(fixture.now_ms), []);
 }
+
+#[test]
+fn unless_the_retention_is_set_an_offset_stays_for_a_year_or_until_its_partition_has_passed_it() {
+    const DAY_MS: i64 = 86_400_000;
+    let unset = kavka_config::KafkaConfig::development_defaults().unwrap();
+    let mut fixture = Fixture::with(crate::group::GroupConfig::new(&unset));
+    fixture.topic("t", 1, 3);
+    commit_many(&mut fixture, "group", 0..3);
+    fixture
+        .commit_offsets(&commit("group", "gone", 0, 5), true)
+        .unwrap();
+    let expire_after = |fixture: &mut Fixture, days: i64| {
+        fixture.now_ms += days * DAY_MS;
+        let outcome = fixture.shard.expire_next_slice(fixture.now_ms);
+        fixture.apply(outcome);
+        [("t", 0), ("t", 1), ("t", 2), ("gone", 0)].map(|(topic, index)| fixture.fetch("group", topic, index))
+    };
+    assert_eq!(expire_after(&mut fixture, 6), [5; 4]);
+    assert_eq!(fixture.shard.take_wanted_log_starts(), []);
+    assert_eq!(expire_after(&mut fixture, 2), [5, 5, 5, -1]);
+    // The leader of the last partition does not answer.
+    let wanted = fixture
+        .shard
+        .take_wanted_log_starts()
+        .into_iter()
+        .map(|(id, _)| id);
+    fixture.shard.expiry.log_starts.extend(wanted.zip([6, 5]));
+    assert_eq!(expire_after(&mut fixture, 356), [-1, 5, 5, -1]);
+    assert_eq!(expire_after(&mut fixture, 1), [-1; 4]);
+    assert!(fixture.shard.groups.is_empty());
+}

@@ -1,4 +1,4 @@
-//! Asks the leaders of partitions for their high watermarks, from which the lag of a share group is counted.
+//! Asks the leaders of partitions where their logs end, for the lag of groups, or where they start.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -13,36 +13,46 @@ use kavka_log::TopicPartition;
 use kavka_metadata::NO_LEADER;
 use kavka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kavka_protocol::messages::{BrokerId, ListOffsetsRequest, TopicName};
-use kavka_protocol::special_timestamps::LATEST;
+use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 use kavka_protocol::{ApiKey, ErrorCode};
 use kavka_replica::{OffsetSpec, ReplicaManager};
 
 const CONSUMER_REPLICA_ID: i32 = -1;
 
-pub struct LatestOffsets {
+pub struct LeaderOffsets {
     replica_manager: Arc<ReplicaManager>,
-    remote: BrokerChannel<LatestOffsetEntry>,
+    remote: BrokerChannel<OffsetEntry>,
+    /// What is asked for, as this broker and as ListOffsets name it.
+    wanted: (OffsetSpec, i64),
 }
 
-impl LatestOffsets {
-    pub fn new(replica_manager: Arc<ReplicaManager>, brokers: BrokerDirectory) -> Self {
-        let remote = BrokerChannel::new(brokers);
+impl LeaderOffsets {
+    /// For the high watermarks.
+    pub fn latest(replica_manager: Arc<ReplicaManager>, brokers: BrokerDirectory) -> Self {
         Self {
             replica_manager,
-            remote,
+            remote: BrokerChannel::new(brokers),
+            wanted: (OffsetSpec::Latest, LATEST),
+        }
+    }
+
+    /// For the log start offsets.
+    pub fn earliest(replica_manager: Arc<ReplicaManager>, brokers: BrokerDirectory) -> Self {
+        Self {
+            wanted: (OffsetSpec::Earliest, EARLIEST),
+            ..Self::latest(replica_manager, brokers)
         }
     }
 
     /// As in Kafka, the leader is asked once and its error goes to the client.
     pub async fn of(&self, partition: TopicPartition) -> Result<i64, ErrorCode> {
         let leader = self.leader_of(&partition).ok_or(ErrorCode::LeaderNotAvailable)?;
+        let (spec, timestamp) = self.wanted;
         if leader != self.remote.brokers.node_id {
-            let answer = self.remote.send(leader, LatestOffsetEntry(partition)).await;
+            let answer = self.remote.send(leader, OffsetEntry(partition, timestamp)).await;
             return answer.ok_or(ErrorCode::NetworkException)?;
         }
-        let found = self
-            .replica_manager
-            .find_offset_as_leader(&partition, OffsetSpec::Latest, None);
+        let found = self.replica_manager.find_offset_as_leader(&partition, spec, None);
         let found = found.await.map_err(|error| error_code(&error))?;
         Ok(found.ok_or(ErrorCode::OffsetNotAvailable)?.offset)
     }
@@ -55,9 +65,10 @@ impl LatestOffsets {
 }
 
 /// One partition of a ListOffsets request. The `BrokerChannel` batches the entries for the same broker.
-struct LatestOffsetEntry(TopicPartition);
+/// All entries of a channel have the same timestamp.
+struct OffsetEntry(TopicPartition, i64);
 
-impl RequestEntry for LatestOffsetEntry {
+impl RequestEntry for OffsetEntry {
     type Key = TopicPartition;
     type Answer = Result<i64, ErrorCode>;
 
@@ -74,15 +85,15 @@ impl RequestEntry for LatestOffsetEntry {
         entries: &[Self],
     ) -> Result<HashMap<TopicPartition, Self::Answer>, ClientError> {
         let request = |_| {
-            let latest = |index| {
+            let asked = |index| {
                 ListOffsetsPartition::default()
                     .with_partition_index(index)
-                    .with_timestamp(LATEST)
+                    .with_timestamp(entries[0].1)
             };
             let topics = by_topic(entries.iter().map(|entry| &entry.0)).map(|(name, partitions)| {
                 ListOffsetsTopic::default()
                     .with_name(TopicName(name))
-                    .with_partitions(partitions.into_iter().map(latest).collect())
+                    .with_partitions(partitions.into_iter().map(asked).collect())
             });
             ListOffsetsRequest::default()
                 .with_replica_id(BrokerId(CONSUMER_REPLICA_ID))
