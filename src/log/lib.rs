@@ -67,6 +67,7 @@ pub use recovery::progress::RecoveryProgress;
 pub use segment::batch_scanner::{BatchScanner, HEADER_READ_BYTES, ScanError};
 pub use segment::damage::DamagedRange;
 pub use segment::fillers::{FILLER_SKIPS_MAX, hide_fillers};
+pub use segment::times::is_misdated;
 pub use segment::transaction_index::AbortedTxn;
 pub use types::{
     AbortedTransaction, AppendOrigin, FetchDataInfo, FetchIsolation, LogAppendInfo, LogOffsetMetadata,

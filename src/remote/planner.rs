@@ -17,7 +17,7 @@ use kavka_config::tiering::TierPolicy;
 use kavka_io::switches::{Rule, is_off};
 pub use kavka_log::Retention;
 use kavka_log::leader_epoch_cache::EpochEntry;
-use kavka_log::{LocalSegment, LogOutline};
+use kavka_log::{LocalSegment, LogOutline, is_misdated};
 
 /// A tiered partition as one of its replicas sees it. The catalog must have been read to its end.
 #[derive(Debug, Clone, Copy)]
@@ -171,7 +171,10 @@ impl Situation<'_> {
             .pieces(offsets, &self.log.epochs)
             .map(|piece| LocalSegment {
                 size_bytes: piece.size_bytes(),
-                largest_timestamp_ms: piece.segment.max_timestamp_ms,
+                largest_timestamp_ms: match piece.segment.max_timestamp_ms {
+                    largest if is_misdated(largest, retention.ms) => piece.segment.began_ms,
+                    largest => largest,
+                },
                 offsets: piece.offsets,
             });
         let all = Vec::from_iter(remote.chain(self.log.segments.iter().cloned()));

@@ -171,7 +171,7 @@ fn group_is_warned_before_retention_reaches_its_records_by_time_or_by_size() {
 }
 
 #[test]
-fn topic_whose_records_are_stamped_in_seconds_is_named() {
+fn topic_whose_records_are_stamped_in_seconds_keeps_them_and_is_named() {
     let node = Node::start(&[
         ("log.retention.check.interval.ms", "100"),
         ("log.initial.task.delay.ms", "0"),
@@ -189,6 +189,11 @@ fn topic_whose_records_are_stamped_in_seconds_is_named() {
         "let the brokers set the timestamps",
     );
     operator.sees_it_go("misdated_records");
+    let earliest = |name| operator.run("get-offsets", &format!("--topic {name} --time earliest"));
+    wait_until("records that are really old go", || {
+        earliest("old") == "old:0:1\n"
+    });
+    assert_eq!(earliest("sensors"), "sensors:0:0\n");
 }
 
 #[test]

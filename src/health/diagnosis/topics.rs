@@ -102,17 +102,17 @@ fn shortened(case: &Case<'_>) -> Vec<Finding> {
 
 fn misdated(case: &Case<'_>, topic: &str) -> Finding {
     let title = format!(
-        "The topic {} loses records at once, because their timestamps lie in the early 1970s.",
+        "The topic {} has records whose timestamps lie in the early 1970s.",
         name(topic)
     );
-    let effect =
-        "Retention is based on timestamps. A producer probably gives them in seconds, not in milliseconds.";
+    let effect = "A producer probably gives them in seconds, not in milliseconds. Retention goes by the time \
+         of their files, but a search or a reset by time skips them.";
     let topic = flag("topic", topic);
     let change = format!("--alter {topic} --add-config message.timestamp.type=LogAppendTime");
     Finding::new(Kind::MisdatedRecords, Level::Advice, title, effect)
         .step(
-            "Fix the producer, and this finding disappears a day after its last such record. It is among \
-             these clients:",
+            "Fix the producer, and this finding disappears a day after its last such record has expired. \
+             It is among these clients:",
         )
         .command(case.command("clients", &topic))
         .step("If it cannot be fixed now, let the brokers set the timestamps:")

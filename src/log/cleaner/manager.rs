@@ -352,7 +352,8 @@ pub(crate) fn examine_for_cleaning(log: &Arc<UnifiedLog>, now_ms: i64) -> Result
     let without_active = &segments[..segments.len() - 1];
     for (index, segment) in without_active.iter().enumerate().skip(first_dirty) {
         let failed = |error: io::Error| log.read_error(segment, error.into());
-        let is_young = min_lag_ms > 0 && segment.largest_timestamp().map_err(failed)? > now_ms - min_lag_ms;
+        let is_young =
+            min_lag_ms > 0 && segment.newest_record_ms(min_lag_ms).map_err(failed)? > now_ms - min_lag_ms;
         if is_young {
             first_uncleanable = first_uncleanable.min(index);
         }

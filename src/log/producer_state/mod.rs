@@ -25,7 +25,11 @@ use super::{
     AppendOrigin, LogError, LogOffsetMetadata, ProducerStateSummary, TopicPartition, TransactionCheck,
     VerificationGuard, VerificationRequest,
 };
+use crate::segment::times::IN_SECONDS;
 use kavka_record::BatchHeader;
+
+/// No clock of a producer is further ahead than this.
+const DAY_MS: i64 = 86_400_000;
 
 pub use append_info::{MarkerRecord, ProducerAppendInfo};
 pub use entry::{BatchMetadata, BatchStart, ProducerStateEntry};
@@ -287,8 +291,13 @@ impl ProducerState {
     }
 
     fn is_expired(&self, now_ms: i64, entry: &ProducerStateEntry) -> bool {
+        // A producer that stamps in seconds would be forgotten at each check, and its retries stored twice.
+        let last_ms = match entry.last_timestamp {
+            seconds if IN_SECONDS.contains(&seconds) && seconds * 1000 < now_ms + DAY_MS => seconds * 1000,
+            ms => ms,
+        };
         entry.current_txn_first_offset().is_none()
-            && now_ms.saturating_sub(entry.last_timestamp) >= self.producer_id_expiration_ms
+            && now_ms.saturating_sub(last_ms) >= self.producer_id_expiration_ms
     }
 
     pub fn set_producer_id_expiration_ms(&mut self, producer_id_expiration_ms: i32) {

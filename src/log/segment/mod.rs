@@ -18,7 +18,7 @@ mod offset_index;
 mod read;
 mod relative_index;
 mod time_index;
-mod times;
+pub(super) mod times;
 pub(super) mod transaction_index;
 pub(super) mod trusted;
 
@@ -84,6 +84,8 @@ struct SegmentState {
     /// Both timestamps are `None` until they are first needed.
     first_batch_timestamp: Option<i64>,
     max_timestamp: Option<TimestampOffset>,
+    /// The size at which `ends_misdated` has last read the segment, and the timestamp that it found.
+    last_batch_timestamp: Option<(u64, i64)>,
     /// The segment's size when `check_idle` was last called.
     size_at_idle_check: Option<u64>,
     /// The stretches in which batches were found to be corrupt or missing.
@@ -328,8 +330,9 @@ impl LogSegment {
             return Ok(true);
         }
         if self.size() > 0 {
+            let is_dated = !times::is_misdated(append.max_timestamp, config.segment_ms);
             let age_ms = match self.first_batch_timestamp()? {
-                Some(first) if first >= 0 => append.max_timestamp.saturating_sub(first),
+                Some(first) if first >= 0 && is_dated => append.max_timestamp.saturating_sub(first),
                 _ => clock.monotonic_ms() - self.state.lock().created_ms,
             };
             // The cleaner takes only closed segments.

@@ -5,7 +5,7 @@
 //! lacks its last entries.
 
 use std::io;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use super::LogSegment;
 use super::batch_scanner::{PlacedBatch, ScanError, unless_damaged};
@@ -17,6 +17,15 @@ use kavka_record::{BatchHeader, RECORD_BATCH_OVERHEAD, RecordError};
 
 /// An allowance counts inflated bytes, and a checksum is at least this many times faster than inflating.
 const CHECKED_BYTES_PER_WORK: u64 = 8;
+/// As seconds, these timestamps begin in 2001. As milliseconds, they end in 1973.
+pub(crate) const IN_SECONDS: Range<i64> = 1_000_000_000..100_000_000_000;
+const HOUR_MS: i64 = 3_600_000;
+
+/// True if a timestamp cannot be the time of its record, so that no age may be counted from it and compared
+/// with `limit_ms`. A tiny one under a short limit is believed, because tests force a deletion in that way.
+pub fn is_misdated(timestamp: i64, limit_ms: i64) -> bool {
+    IN_SECONDS.contains(&timestamp) || (limit_ms >= HOUR_MS && (0..IN_SECONDS.start).contains(&timestamp))
+}
 
 impl LogSegment {
     /// The largest timestamp of the first batch, from which `segment.ms` counts.
@@ -63,6 +72,7 @@ impl LogSegment {
     pub(super) fn recompute_max_timestamp(&self) -> io::Result<()> {
         let last = self.confirmed_entry(|| self.time_index.last_entry())?;
         self.set_max_timestamp(self.max_timestamp_after(last)?);
+        self.state.lock().last_batch_timestamp = None;
         Ok(())
     }
 
@@ -71,6 +81,32 @@ impl LogSegment {
         match self.max_timestamp()?.timestamp {
             timestamp @ 0.. => Ok(timestamp),
             _ => self.modified_ms(),
+        }
+    }
+
+    /// True if the last batch `is_misdated`. Earlier ones do not matter, since a right timestamp follows them.
+    pub(crate) fn ends_misdated(&self, limit_ms: i64) -> io::Result<bool> {
+        let (size, known) = (self.size(), self.state.lock().last_batch_timestamp);
+        if let Some((_, timestamp)) = known.filter(|(read_at, _)| *read_at == size) {
+            return Ok(is_misdated(timestamp, limit_ms));
+        }
+        let mut timestamp = self.max_timestamp()?.timestamp;
+        if timestamp >= IN_SECONDS.end {
+            let mut scanner = self.scan_towards(i64::MAX)?;
+            while let Some(batch) = unless_damaged(scanner.next_header())?.flatten() {
+                timestamp = batch.header.max_timestamp;
+            }
+        }
+        self.state.lock().last_batch_timestamp = Some((size, timestamp));
+        Ok(is_misdated(timestamp, limit_ms))
+    }
+
+    /// Like `largest_timestamp`, but misdated records count as no older than their file.
+    pub(crate) fn newest_record_ms(&self, limit_ms: i64) -> io::Result<i64> {
+        let largest = self.largest_timestamp()?;
+        match self.ends_misdated(limit_ms)? {
+            true => Ok(largest.max(self.modified_ms()?)),
+            false => Ok(largest),
         }
     }
 

@@ -105,10 +105,16 @@ impl UnifiedLog {
         let aborted = segment.txn_index.all().map_err(failed)?;
         let aborted = aborted.iter().filter(|txn| txn.last_offset >= start);
         let position = first.map_or(segment.size(), |batch| batch.position);
+        // The planner notices a misdated largest timestamp itself, but not misdated records after a right one.
+        let retention_ms = self.setting(|config| config.retention_ms);
+        let largest_timestamp_ms = match segment.largest_timestamp().map_err(failed)? {
+            largest if crate::is_misdated(largest, retention_ms) => largest,
+            _ => segment.newest_record_ms(retention_ms).map_err(failed)?,
+        };
         Ok(Some(SegmentCopy {
             offsets: start..end,
             epochs: own_epochs.entries().to_vec(),
-            largest_timestamp_ms: segment.largest_timestamp().map_err(failed)?,
+            largest_timestamp_ms,
             indexes: SegmentIndexes {
                 producer_snapshot: self.producer_snapshot_at(&segments[..=index], end)?,
                 leader_epochs: format_epochs(all_epochs.entries()).into_bytes(),

@@ -19,6 +19,7 @@ use super::roll::RollSnapshot;
 use super::{SEGMENTS_A_STEP, WriterState};
 use crate::dirs::partition_files::FileKind;
 use crate::error::unless_disk_full;
+use crate::segment::times::IN_SECONDS;
 use crate::segment::{LogSegment, floor_segment};
 use crate::{LogConfig, LogError, UnifiedLog};
 use kavka_config::tiering::TierPolicy;
@@ -27,8 +28,6 @@ use kavka_telemetry::{info, warn};
 
 /// A timestamp may be this far ahead without a warning, unless the retention is shorter.
 const CLOCK_SKEW_MS: i64 = 60_000;
-/// This is in 1973. A timestamp that was given in seconds lies before it.
-const PLAUSIBLE_TIMESTAMP_MIN: i64 = 100_000_000_000;
 
 /// The limits of a whole log, with any remote part. A negative one is never reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -139,7 +138,9 @@ impl UnifiedLog {
         let (segments, retention_ms) = (self.segments(), self.retention().ms);
         let goes_by_age = retention_ms >= 0 && !self.is_follower() && !self.is_closed();
         let ahead_ms = match goes_by_age && segments[0].size() > 0 {
-            true => self.age_ms(&segments, self.files.now_ms())?.saturating_neg(),
+            true => self
+                .age_ms(&segments, retention_ms, self.files.now_ms())?
+                .saturating_neg(),
             false => 0,
         };
         if ahead_ms <= retention_ms.clamp(1_000, CLOCK_SKEW_MS) {
@@ -345,16 +346,21 @@ impl UnifiedLog {
             return Ok(false);
         }
         // The age comes last, because it may read the disk.
-        Ok(self.age_ms(segments, now_ms)? > retention.ms)
+        Ok(self.age_ms(segments, retention.ms, now_ms)? > retention.ms)
     }
 
     /// The age of the first of these segments. If its file is lost, it counts as old as its successor.
-    fn age_ms(&self, segments: &[Arc<LogSegment>], now_ms: i64) -> Result<i64, LogError> {
+    fn age_ms(&self, segments: &[Arc<LogSegment>], retention_ms: i64, now_ms: i64) -> Result<i64, LogError> {
         for segment in segments {
             if let Some(largest) = self.unless_lost(segment, segment.time_for_retention())? {
                 let age_ms = now_ms.saturating_sub(largest);
-                if largest < PLAUSIBLE_TIMESTAMP_MIN && (0..age_ms).contains(&self.retention().ms) {
+                // Only a segment that would expire is read for this.
+                if age_ms > retention_ms
+                    && self.unless_lost(segment, segment.ends_misdated(retention_ms))? == Some(true)
+                {
                     self.misdated_ms.store(now_ms, Ordering::Relaxed);
+                    let newest_ms = self.unless_lost(segment, segment.newest_record_ms(retention_ms))?;
+                    return Ok(now_ms.saturating_sub(newest_ms.unwrap_or(largest)));
                 }
                 return Ok(age_ms);
             }
@@ -362,9 +368,9 @@ impl UnifiedLog {
         Ok(0)
     }
 
-    /// When retention has last met records that expire only because their timestamps cannot be right.
+    /// When retention has last met records whose timestamps cannot be right.
     pub(crate) fn misdated_ms(&self) -> Option<i64> {
-        Some(self.misdated_ms.load(Ordering::Relaxed)).filter(|ms| *ms > PLAUSIBLE_TIMESTAMP_MIN)
+        Some(self.misdated_ms.load(Ordering::Relaxed)).filter(|ms| *ms > IN_SECONDS.end)
     }
 
     /// When the newest records were written, by their timestamps or by their file, whichever is earlier.

@@ -98,12 +98,13 @@ impl UnifiedLog {
         let (log_end_offset, segments) = (self.log_end_offset(), self.segments());
         outline.log_start_offset = self.log_start_offset();
         outline.epochs = self.epoch_entries();
+        let retention_ms = self.setting(|config| config.retention_ms);
         for (index, segment) in segments.iter().enumerate() {
             let end = segments
                 .get(index + 1)
                 .map_or(log_end_offset, |next| next.base_offset());
             // The age of a segment whose file is lost is not known, so it does not expire.
-            let largest = self.unless_lost(segment, segment.largest_timestamp())?;
+            let largest = self.unless_lost(segment, segment.newest_record_ms(retention_ms))?;
             outline.segments.push(LocalSegment {
                 offsets: segment.base_offset()..end.max(segment.base_offset()),
                 size_bytes: segment.size(),
@@ -240,7 +241,7 @@ impl UnifiedLog {
         if policy.local_retention_ms < 0 {
             return Ok(false);
         }
-        let time_ms = match segment.largest_timestamp() {
+        let time_ms = match segment.newest_record_ms(policy.local_retention_ms) {
             // A timestamp in the future must not keep the segment on disk for ever.
             Ok(largest) if largest > now_ms => segment.modified_ms(),
             largest => largest,

@@ -43,7 +43,8 @@ impl UnifiedLog {
         let is_old = |newest_ms: i64| (0..now_ms.saturating_sub(newest_ms)).contains(&retention.ms);
         segments[0].base_offset() < self.log_start_offset()
             && self.log_start_offset() < self.log_end_offset()
-            && (retention.bytes == 0 || filled.all(|segment| segment.largest_timestamp().is_ok_and(is_old)))
+            && (retention.bytes == 0
+                || filled.all(|segment| segment.newest_record_ms(retention.ms).is_ok_and(is_old)))
     }
 
     /// How much is left of the reserve, while this log's directory lives on it.
