@@ -131,8 +131,10 @@ impl GroupSettings {
         self.configs.dead_letter_topic()
     }
 
+    /// Unlike in Kafka this is the default, because the letter is to outlive the record.
     pub(super) fn copies_records_to_letters(&self) -> bool {
-        self.configs
-            .is("errors.deadletterqueue.copy.record.enable", "true")
+        !self
+            .configs
+            .is("errors.deadletterqueue.copy.record.enable", "false")
     }
 }

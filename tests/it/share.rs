@@ -771,6 +771,7 @@ fn letters(queue: &mut Queue, count: usize) -> Vec<(Option<Bytes>, String)> {
 fn dead_letters_wait_for_their_topic_and_survive_a_crash() {
     let configs = [
         ("errors.deadletterqueue.topic.name", "dlq.jobs"),
+        ("errors.deadletterqueue.copy.record.enable", "false"),
         ("share.delivery.count.limit", "2"),
     ];
     let mut queue = Queue::start(&[], &configs);
@@ -827,10 +828,7 @@ fn dead_letters_create_their_topic_and_carry_the_records_that_fit() {
         ("errors.deadletterqueue.auto.create.topics.enable", "true"),
         ("message.max.bytes", "2000"),
     ];
-    let configs = [
-        ("errors.deadletterqueue.topic.name", "dlq.jobs"),
-        ("errors.deadletterqueue.copy.record.enable", "true"),
-    ];
+    let configs = [("errors.deadletterqueue.topic.name", "dlq.jobs")];
     let mut queue = Queue::start(&settings, &configs);
     let mut a = queue.member("a");
     topic::produce(&mut queue.admin, TOPIC, 0, topic::large_batch(1900)).unwrap();

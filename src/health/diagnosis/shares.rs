@@ -9,8 +9,6 @@ use kavka_concepts::node_report::{DeadLetterObstacle, TroubleKind};
 use kavka_shell::units::counted;
 
 const TOPIC_KEY: &str = "errors.deadletterqueue.topic.name";
-/// Without this, a letter has only headers.
-const WITH_RECORDS: &str = "errors.deadletterqueue.copy.record.enable=true";
 const ENABLED: &str = "errors.deadletterqueue.group.enable=true";
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
@@ -90,10 +88,7 @@ fn gives_up(case: &Case<'_>, id: i32, group: &str, topic: &str, records: u64) ->
     let change = format!(
         "--alter {} {}",
         flag("group", group),
-        flag(
-            "add-config",
-            &format!("{TOPIC_KEY}={letter_topic},{WITH_RECORDS}")
-        )
+        flag("add-config", &format!("{TOPIC_KEY}={letter_topic}"))
     );
     Finding::new(Kind::ShareGivesUp, Level::Advice, title, effect)
         .step(
@@ -125,14 +120,11 @@ fn letters_wait(
 /// Adds two steps to choose from: remove the obstacle, or switch the group's dead letters off.
 fn with_ways_to_letters(
     case: &Case<'_>,
-    mut finding: Finding,
+    finding: Finding,
     group: &str,
     topic: &str,
     obstacle: &DeadLetterObstacle,
 ) -> Finding {
-    finding.effect.push_str(&format!(
-        " A dead letter holds the record itself only if the group has {WITH_RECORDS}."
-    ));
     let finding = match obstacle {
         DeadLetterObstacle::TopicMissing => finding
             .step("Create the topic:")

@@ -89,7 +89,7 @@ fn dead_letters_that_wait_are_written_or_given_up() {
     }
     operator.sees_it_go("dead_letters_wait");
     for topic in ["dlq.missing", "dlq.plain"] {
-        assert_eq!(first_letter(&operator, topic), "null\n");
+        assert_eq!(first_letter(&operator, topic), "poison\n");
     }
 }
 
