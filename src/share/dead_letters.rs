@@ -2,8 +2,7 @@
 //!
 //! A record stays in that state for as long as its letter may still be written, also while the topic is
 //! missing or not set up for dead letters. Apache Kafka archives it without a letter then. A letter is given
-//! up only if the group no longer names a topic, or if the topic refuses even a letter without the record.
-//! After a failure or a fail-over a letter may be written twice.
+//! up only if the group no longer names a topic. After a failure or a fail-over a letter may be written twice.
 //!
 //! A letter may carry a copy of the original record's key and value.
 
@@ -177,7 +176,7 @@ impl LetterWriter {
     async fn write_some(&self, letters: &[DeadLetter]) -> Result<usize, FailedAttempt> {
         let settings = self.service.settings_of(&self.source.key.group_id);
         let Some(topic) = settings.dead_letter_topic() else {
-            return Ok(self.give_up(letters, "the group has no dead-letter topic any more"));
+            return Ok(self.give_up(letters));
         };
         let image = self.service.parts.metadata.image();
         let (target, size_max) = self.find_target(&image, topic).await?;
@@ -198,20 +197,26 @@ impl LetterWriter {
         if written.as_ref().is_err_and(is_about_content) {
             written = self.produce(&target, first, &Copies::new(), size_max).await;
         }
-        match written {
-            Err(error) if is_about_content(&error) => Ok(self.give_up(first, &error.to_string())),
-            written => Ok(written?),
-        }
+        Ok(written.map_err(|error| match is_about_content(&error) {
+            true => unfit(
+                topic,
+                "refuses a letter; it must not be compacted, nor its max.message.bytes tiny",
+            ),
+            false => error,
+        })?)
     }
 
     /// Logs and counts the letters that will never be written, and returns their number.
-    fn give_up(&self, letters: &[DeadLetter], reason: &str) -> usize {
+    fn give_up(&self, letters: &[DeadLetter]) -> usize {
         let (group, partition) = (
             &*self.source.key.group_id,
             self.source.partition.topic_partition(),
         );
         let (first_offset, count) = (letters[0].offset, letters.len());
-        warn!(group, %partition, first_offset, count, reason, "dead letters are given up");
+        warn!(
+            group, %partition, first_offset, count,
+            "dead letters are given up, because the group has no topic for them any more"
+        );
         self.service.meters.dropped_letters.add(count);
         count
     }

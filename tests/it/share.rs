@@ -823,6 +823,27 @@ fn dead_letters_that_are_due_are_written_after_a_downgrade() {
 }
 
 #[test]
+fn dead_letter_that_its_topic_refuses_waits() {
+    let mut queue = Queue::start(&[], &[("errors.deadletterqueue.topic.name", "dlq.jobs")]);
+    let configs = [
+        ("errors.deadletterqueue.group.enable", "true"),
+        ("cleanup.policy", "compact"),
+    ];
+    topic::create(&mut queue.admin, "dlq.jobs", 1, &configs);
+    let mut a = queue.member("a");
+    queue.produce(1);
+    assert_eq!(a.fetch(), [(0, 0, 1)]);
+    a.acknowledge(&[(0, 0, &[REJECT])]);
+    let operator = crate::diagnosis::Operator::at(&queue.node);
+    operator.sees("dead_letters_wait", "must not be compacted");
+    operator.run(
+        "configs",
+        "--alter --topic dlq.jobs --delete-config cleanup.policy",
+    );
+    assert_eq!(letters(&mut queue, 1).len(), 1);
+}
+
+#[test]
 fn dead_letters_create_their_topic_and_carry_the_records_that_fit() {
     let settings = [
         ("errors.deadletterqueue.auto.create.topics.enable", "true"),
