@@ -35,7 +35,7 @@ storage:
   className: ""
 
 # Further settings of Kafka, for all nodes. With three brokers or more, topics have three replicas and
-# min.insync.replicas is 2.
+# min.insync.replicas is 2. A secret must be a reference to a config provider.
 config: {}
 #  num.partitions: 6
 #  log.retention.hours: 72

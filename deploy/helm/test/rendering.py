@@ -8,6 +8,8 @@ from typing import Any
 
 from tools import CHART, attempt, run
 
+from servers import ROOT
+
 Values = dict[str, Any]
 
 SET = {"firstId": 100, "replicas": 2}
@@ -37,7 +39,7 @@ SHARED = {"extraVolumes": [CLAIM], "extraVolumeMounts": [MOUNT]}
 RELEASED: list[tuple[Values, str]] = [
     ({}, "929aa00dabe993ef"),
     (EVERYTHING, "74d58ab50f7b2f8b"),
-    ({"config": {"kavka.remote.storage.url": S3["url"], SECRET_KEY: "word"}}, "a222e9178ec9c206"),
+    ({"config": {"kavka.remote.storage.url": S3["url"], SECRET_KEY: "${env:KEY}"}}, "ac9db39ff9877787"),
     ({"external": NODE_PORTS | {"firstNodePort": 40000}}, "fbcf84b9b8232b8f"),
 ]
 # `helm upgrade --reuse-values` from that chart leaves these out.
@@ -213,7 +215,9 @@ REFUSALS: list[tuple[Values, str]] = [
     ({"tieredStorage": {"secretName": "bucket"}}, "names a bucket"),
     ({"tieredStorage": S3, "config": {"kavka.remote.storage.url": "s3://b"}}, "from tieredStorage"),
     ({"tieredStorage": S3, "config": {SECRET_KEY: "word"}}, "would stand in a ConfigMap"),
-    ({"tieredStorage": AZURE} | WITH_TOKEN, "endpoint.url would stand in a ConfigMap"),
+    (WITH_TOKEN, "endpoint.url would stand in a ConfigMap"),
+    ({"config": {"listener.name.external.ssl.key.password": 1234}}, "key.password would stand"),
+    ({"config": {"sasl.oauthbearer.jwks.endpoint.url": "https://me:word@a.test"}}, "url would stand"),
     ({"tieredStorage": {"url": "/mnt/store2"}} | SHARED, "all brokers share"),
     (
         SHARED
@@ -338,11 +342,19 @@ def _check_backups() -> None:
 
 
 def _check_warnings() -> None:
-    """Values that the released chart accepts get a warning at most."""
-    for values, warning in (({"external": NODE_PORTS} | HIGH_IDS, "past 32767"), (WITH_TOKEN, ENDPOINT)):
-        text = json.dumps({"image": "kavka:test"} | values)
-        output = run("helm", "install", "kavka", CHART, "--dry-run=client", "-f", "-", stdin=text)
-        assert output.split("\nNOTES:\n")[1].count(warning) == 1, values
+    """The chart cannot know a cluster's range of node ports."""
+    text = json.dumps({"image": "kavka:test", "external": NODE_PORTS} | HIGH_IDS)
+    output = run("helm", "install", "kavka", CHART, "--dry-run=client", "-f", "-", stdin=text)
+    assert output.split("\nNOTES:\n")[1].count("past 32767") == 1
+
+
+def _check_passwords() -> None:
+    """Each key of the type password is refused, as a secret or as one that the chart sets itself."""
+    rows = [line.split("\t") for line in (ROOT / "src/config/configs.tsv").read_text().splitlines()]
+    keys = [row[1] for row in rows if row[2:3] == ["PASSWORD"]]
+    assert keys
+    for key in keys:
+        assert key in _template({"config": {key: "word"}}).stderr, f"{key} is not refused."
 
 
 def check_all() -> None:
@@ -357,6 +369,7 @@ def check_all() -> None:
     _check_mirrors()
     _check_backups()
     _check_warnings()
+    _check_passwords()
 
     for values, texts in OPTIONS:
         rendering = _render(values)

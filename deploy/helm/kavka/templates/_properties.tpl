@@ -38,13 +38,17 @@
 {{- toJson $settings }}
 {{- end }}
 
-{{/* The keys of config that have a credential of the store itself, and not a reference to a config provider. */}}
+{{/* The keys of config that have a secret itself, and not a reference to a config provider. */}}
 {{- define "kavka.clearCredentials" -}}
-{{- $secret := "storage\\.(aws\\.(secret\\.access\\.key|session\\.token)|azure\\.(account\\.key|connection\\.string|sas\\.token)|gcs\\.credentials\\.json)$" }}
+{{- $ends := list
+  "password" "passphrase" "secret" "jaas\\.config" "user\\.info" "(secret|secret\\.access|keystore|account)\\.key"
+  "(session|sas)\\.token" "connection\\.string" "credentials\\.json" }}
+{{- $secret := printf "(^|\\.)(%s)$" (join "|" $ends) }}
 {{- $keys := list }}
 {{- range $key, $value := .Values.config }}
   {{- $hasSasToken := and (hasSuffix "storage.azure.endpoint.url" $key) (regexMatch "[?&]sig=[^$]" (toString $value)) }}
-  {{- if or $hasSasToken (and $value (regexMatch $secret $key) (not (contains "${" (toString $value)))) }}
+  {{- $hasPassword := regexMatch "://[^/?#@]*:[^/?#@$][^/?#@]*@" (toString $value) }}
+  {{- if or $hasSasToken $hasPassword (and $value (regexMatch $secret $key) (not (contains "${" (toString $value)))) }}
     {{- $keys = append $keys $key }}
   {{- end }}
 {{- end }}

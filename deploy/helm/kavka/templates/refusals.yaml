@@ -90,6 +90,9 @@
 {{- end }}
 
 {{- /* Security */}}
+{{- with include "kavka.clearCredentials" . }}
+  {{- fail (printf "config: %s would stand in a ConfigMap and in the arguments of jobs. Keep it in a Secret, and refer to that with a config provider. A store's keys may also come from tieredStorage.secretName or serviceAccount." .) }}
+{{- end }}
 {{- if ne $values.tls.enabled (not (empty $values.tls.secretName)) }}
   {{- fail "tls.enabled and tls.secretName must be set together." }}
 {{- end }}
@@ -166,9 +169,6 @@
     {{- if hasKey ($values.config | default dict) $key }}
       {{- fail (printf "config: the chart sets %s itself, from tieredStorage." $key) }}
     {{- end }}
-  {{- end }}
-  {{- with and $url (include "kavka.clearCredentials" $) }}
-    {{- fail (printf "config: %s would stand in a ConfigMap. Use tieredStorage.secretName or serviceAccount." .) }}
   {{- end }}
   {{- if regexMatch "^(file://)?/" $url }}
     {{- $folder := trimPrefix "file://" $url | clean }}
