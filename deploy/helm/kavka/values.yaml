@@ -105,12 +105,14 @@ external:
   # For each Service. {id} is replaced in the values.
   annotations: {}
   loadBalancerSourceRanges: []
-  # A LoadBalancer also gets a node port, which those ranges do not cover. Turn it off if yours needs none.
-  allocateLoadBalancerNodePorts: true
+  # A LoadBalancer also gets a node port, which those ranges do not cover. With ranges, say whether yours needs it.
+  # allocateLoadBalancerNodePorts: false
   # A Secret with tls.key and tls.crt, if outside clients are to see another certificate than tls.secretName.
   tlsSecretName: ""
   # Without TLS or SCRAM, everybody who reaches these ports may do everything. This accepts that.
   allowUnauthenticated: false
+  # With SCRAM but without TLS, whoever is on the way can read the records and take over a login. This accepts that.
+  allowUnencrypted: false
 
 # The schema registry on port 8081 of the brokers and of their Service. It needs both tls and scram, or neither.
 # Its further settings go into config.

@@ -17,6 +17,7 @@ TLS = {"tls": {"enabled": True, "secretName": "tls", "nodeSubject": "CN=kavka"}}
 SCRAM = {"enabled": True, "nodes": {"secretName": "nodes"}}
 OUTSIDE = {"enabled": True, "host": "kafka-{id}.example.com", "allowUnauthenticated": True}
 NODE_PORTS = OUTSIDE | {"type": "NodePort"}
+RANGES = OUTSIDE | {"loadBalancerSourceRanges": ["10.0.0.0/8"]}
 HIGH_IDS = {"brokerSets": {"a": SET | {"firstId": 2767}}}
 EVERYTHING = TLS | {"scram": SCRAM, "external": OUTSIDE, "brokerSets": {"a": SET}}
 REGISTRY = {"schemaRegistry": {"enabled": True}}
@@ -73,6 +74,7 @@ OPTIONS: list[tuple[Values, list[str]]] = [
     ),
     ({"controllers": {"mayFound": False}}, ["auto.found.enable=false"]),
     ({"external": OUTSIDE | {"allocateLoadBalancerNodePorts": False}}, ["NodePorts: false"]),
+    ({"scram": SCRAM, "external": OUTSIDE | {"allowUnencrypted": True}}, ["NodePorts: true"]),
     (TLS, ["CONTROLLER:SSL", "ssl.client.auth=required", "super.users=User:CN=kavka\n"]),
     (
         {"scram": SCRAM | {"users": {"app": {"secretName": "app", "secretKey": "word"}}}},
@@ -83,10 +85,7 @@ OPTIONS: list[tuple[Values, list[str]]] = [
         ["CONTROLLER:SASL_SSL", "super.users=User:kavka-nodes;User:ada", '- "$$(a)"'],
     ),
     (
-        {
-            "external": OUTSIDE
-            | {"annotations": {"name": "n{id}"}, "loadBalancerSourceRanges": ["10.0.0.0/8"]}
-        },
+        {"external": RANGES | {"annotations": {"name": "n{id}"}, "allocateLoadBalancerNodePorts": True}},
         ["type: LoadBalancer", '"name": "n2"', '["10.0.0.0/8"]', "EXTERNAL://:9094"],
     ),
     ({"external": OUTSIDE | {"type": "NodePort"}, "brokerSets": {"a": SET}}, ["nodePort: 30101"]),
@@ -191,6 +190,8 @@ REFUSALS: list[tuple[Values, str]] = [
     ({"scram": SCRAM | {"users": {"kavka-nodes": {"secretName": "app"}}}}, "lock the nodes out"),
     ({"acls": {"superUsers": ["User:ada"]}}, "acls needs"),
     ({"external": OUTSIDE | {"allowUnauthenticated": False}}, "let everybody in"),
+    ({"scram": SCRAM, "external": OUTSIDE}, "in clear text"),
+    ({"external": RANGES}, "node port of a LoadBalancer"),
     ({"external": OUTSIDE | {"host": ""}}, "Set external.host"),
     ({"external": OUTSIDE | {"host": "kafka.example.com"}}, "must contain {id}"),
     ({"external": OUTSIDE | {"tlsSecretName": "public"}}, "needs tls.enabled"),

@@ -194,6 +194,9 @@
     {{- if not (or $isSecured .allowUnauthenticated) }}
       {{- fail "external would let everybody in. Turn on tls or scram, or set external.allowUnauthenticated." }}
     {{- end }}
+    {{- if and $values.scram.enabled (not $values.tls.enabled) (not .allowUnencrypted) }}
+      {{- fail "external would carry records in clear text. Turn on tls, or set external.allowUnencrypted." }}
+    {{- end }}
     {{- if not .host }}
       {{- fail "Set external.host to the name under which clients reach a broker, such as kafka-{id}.example.com." }}
     {{- end }}
@@ -202,6 +205,9 @@
     {{- end }}
     {{- if and (eq .type "NodePort") .loadBalancerSourceRanges }}
       {{- fail "external.loadBalancerSourceRanges would not protect a NodePort." }}
+    {{- end }}
+    {{- if and .loadBalancerSourceRanges (not (kindIs "bool" .allocateLoadBalancerNodePorts)) }}
+      {{- fail "external.loadBalancerSourceRanges would not protect the node port of a LoadBalancer. Set external.allocateLoadBalancerNodePorts to false, or to true if your load balancer needs that port." }}
     {{- end }}
     {{- range $brokers }}
       {{- if gt (include "kavka.externalPort" (list $ .id) | int) 65535 }}

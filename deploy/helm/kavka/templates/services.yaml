@@ -50,7 +50,7 @@ spec:
   # A broker may lead partitions before its pod is ready.
   publishNotReadyAddresses: true
   {{- if eq $external.type "LoadBalancer" }}
-  allocateLoadBalancerNodePorts: {{ $external.allocateLoadBalancerNodePorts }}
+  allocateLoadBalancerNodePorts: {{ ne (toString $external.allocateLoadBalancerNodePorts) "false" }}
   {{- end }}
   {{- with $external.loadBalancerSourceRanges }}
   loadBalancerSourceRanges: {{ toJson . }}
