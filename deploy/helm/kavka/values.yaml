@@ -91,6 +91,13 @@ acls:
   add: []
   #  - [--allow-principal, "User:orders-app", --producer, --consumer, --topic, orders, --group, orders-app]
 
+# Only the nodes reach each other's ports 9093 and 9099.
+networkPolicy:
+  enabled: true
+  # Who reaches their other ports, in the form of a NetworkPolicy's `from`. By default everybody does.
+  clients: []
+  #  - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: shop}}
+
 # A Service for each broker, for clients outside of Kubernetes.
 external:
   enabled: false

@@ -342,6 +342,23 @@ def _check_backups() -> None:
             assert _having(text, workloads) == {f"kavka-backup-{name}" for name in names.split()}, text
 
 
+def _open_ports(values: Values) -> set[int]:
+    """The ports of the rules that name no peer."""
+    policy = _render(values, "kavka", "--show-only=templates/network-policy.yaml")
+    rules = "".join(rule for rule in policy.split("\n    - ")[1:] if "from:" not in rule)
+    ranges = re.findall(r"\{port: (\d+)(?:, endPort: (\d+))?\}", rules)
+    return {port for first, last in ranges for port in range(int(first), int(last or first) + 1)}
+
+
+def _check_network_policy() -> None:
+    for values in ({}, EVERYTHING, {"networkPolicy": None}):
+        assert set(range(1, 65536)) - _open_ports(values) == {9093, 9099}
+    clients = {"networkPolicy": {"clients": [{"podSelector": {"matchLabels": {"team": "a"}}}]}}
+    assert not _open_ports(clients)
+    assert _open_ports(clients | {"external": OUTSIDE}) == {9094}
+    assert "kind: NetworkPolicy" not in _render({"networkPolicy": {"enabled": False}})
+
+
 def _check_warnings() -> None:
     """The chart cannot know a cluster's range of node ports."""
     text = json.dumps({"image": "kavka:test", "external": NODE_PORTS} | HIGH_IDS)
@@ -369,6 +386,7 @@ def check_all() -> None:
     _check_who_gets_what()
     _check_mirrors()
     _check_backups()
+    _check_network_policy()
     _check_warnings()
     _check_passwords()
 
