@@ -8,6 +8,7 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::ops::Range;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -21,6 +22,7 @@ use crate::backup_directory::BackupDirectory;
 use crate::{
     Bucket, StoreError, StoreResult, Upload, blocking, damaged, interrupted, is_plain_key, too_large,
 };
+use kavka_io::disk::DATA_DIR_MODE;
 use kavka_telemetry::warn;
 
 /// A stalled volume holds at most this many threads of the blocking pool for reads, and as many for writes.
@@ -136,7 +138,7 @@ impl Directory {
         let path = self.path_of(&key)?;
         let attempt = || {
             for folder in self.folders_of(&key).iter().rev() {
-                match fs::create_dir(folder) {
+                match fs::DirBuilder::new().mode(DATA_DIR_MODE).create(folder) {
                     Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
                     _ => {}
                 }

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, IoSlice};
-use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -15,6 +15,10 @@ use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, fcntl_lock};
 
 use super::{no_wait, platform};
+
+/// Other users must not read records, or the credentials in the metadata. The umask decides for the group.
+#[doc(hidden)]
+pub const DATA_DIR_MODE: u32 = 0o770;
 
 /// How a file is opened. Reads and writes are always positioned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -402,7 +406,9 @@ impl Disk for SystemDisk {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir_all(path)
+        // The parents stay open, because they may lead to the directories of other users.
+        fs::create_dir_all(path.parent().unwrap_or(path))?;
+        DirBuilder::new().recursive(true).mode(DATA_DIR_MODE).create(path)
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<(PathBuf, bool)>> {
