@@ -114,7 +114,6 @@ pub(super) fn format_and_log(
 ) -> Result<(), CliError> {
     let (now_ms, mut output) = (SystemClock::new().now_ms(), Vec::new());
     formatting::format(disk, config, options, now_ms, kavka_io::random, &mut output)?;
-    // The line about the bootstrap metadata is left out, because it may hold SCRAM keys.
     let output = String::from_utf8_lossy(&output);
     for line in output.lines().filter(|line| line.starts_with("Formatting")) {
         info!("{line}");

@@ -115,8 +115,7 @@ pub(super) fn format_flags() -> Vec<Arg> {
 
 /// The scripts of `kavka init` use these.
 fn own_format_flags() -> [Arg; 2] {
-    let users =
-        "Adds the users of a file, one on each line as for --add-scram, and does not print their keys.";
+    let users = "Adds the users of a file, one on each line as for --add-scram.";
     let permit = "If the file exists, it is deleted, and the first start founds a quorum unless another \
                   controller knows of one.";
     [file("add-scram-file", users), file("founding-permit", permit)]
@@ -196,9 +195,8 @@ fn format(flags: &Flags, out: &mut dyn Write) -> Result<(), CliError> {
             .then(|| flags.last_path(name))
             .flatten()
     };
-    let users = own_flag("add-scram-file");
-    if let Some(path) = &users {
-        options.scram_users.extend(scram::read(path)?);
+    if let Some(path) = own_flag("add-scram-file") {
+        options.scram_users.extend(scram::read(&path)?);
     }
     let config = load_config(flags)?;
     if options.cluster_id.is_empty() {
@@ -225,12 +223,7 @@ fn format(flags: &Flags, out: &mut dyn Write) -> Result<(), CliError> {
         Some(permit) if result.is_ok() => founding_permit::move_to_disk(&*disk, &config, permit),
         _ => Ok(()),
     };
-    for line in String::from_utf8_lossy(&printed).lines() {
-        // That line holds the keys of the users.
-        if users.is_none() || !line.starts_with("Bootstrap metadata") {
-            writeln!(out, "{line}")?;
-        }
-    }
+    out.write_all(&printed)?;
     result?;
     if permit.is_none() && own_flag("founding-permit").is_some() {
         writeln!(

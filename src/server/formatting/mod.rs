@@ -176,7 +176,10 @@ pub fn format(
         writeln!(out, "All of the log directories are already formatted.")?;
         return Ok(());
     }
-    writeln!(out, "Bootstrap metadata: {}", describe_bootstrap(&plan))?;
+    // Kafka prints the keys of the users in this line, and they work as a login.
+    if plan.scram_users.is_empty() {
+        writeln!(out, "Bootstrap metadata: {}", describe_bootstrap(&plan))?;
+    }
     let mut voters = plan.voters.iter().flatten();
     let own_voter = voters.find(|voter| voter.id == config.node_id);
     for dir in &ensemble.unformatted {
@@ -463,30 +466,12 @@ fn describe_bootstrap(plan: &FormatPlan) -> String {
         .iter()
         .map(|(name, level)| format!("FeatureLevelRecord(name='{name}', featureLevel={level})"));
     let records: Vec<String> = levels
-        .chain(plan.scram_users.iter().map(describe_scram_user))
         .map(|record| format!("ApiMessageAndVersion({record} at version 0)"))
         .collect();
     format!(
         "BootstrapMetadata(records=[{}], metadataVersionLevel={}, source=format command)",
         records.join(", "),
         plan.metadata_version
-    )
-}
-
-/// The text of Java's `toString` for this record.
-fn describe_scram_user(record: &UserScramCredentialRecord) -> String {
-    let bytes = |bytes: &[u8]| {
-        let numbers: Vec<String> = bytes.iter().map(|byte| (*byte as i8).to_string()).collect();
-        format!("[{}]", numbers.join(", "))
-    };
-    format!(
-        "UserScramCredentialRecord(name='{}', mechanism={}, salt={}, storedKey={}, serverKey={}, iterations={})",
-        record.name.as_str(),
-        record.mechanism,
-        bytes(&record.salt),
-        bytes(&record.stored_key),
-        bytes(&record.server_key),
-        record.iterations
     )
 }
 
