@@ -90,14 +90,23 @@ fn folder_for_new_node(container: &Container, source: Source, on_volumes: &[&'st
         .unwrap_or(own)
 }
 
-/// Warns of a data folder that lies beside the volume, or that the container's user cannot write.
-pub(super) fn warn_of_mistakes(files: &dyn Files, node: &mut Description) {
+/// Refuses a new node whose data would lie beside the volume. If it has data there already, that only gets a
+/// warning, as does a folder that the container's user cannot write.
+pub(super) fn check_placement(files: &dyn Files, node: &mut Description) -> Result<(), CliError> {
     let named = node.properties.get("log.dirs").or(node.properties.get("log.dir"));
     let folders = named.map(|text| split_list(text)).unwrap_or_default();
     let mounts = Mount::all(files);
     let is_mounted = folders.iter().any(|folder| is_on_volume(files, folder));
     let mut usual = [DATA_DIR, BITNAMI_DIR].into_iter().chain(OFFICIAL_IMAGE_DIRS);
     if !is_mounted && let Some(unused) = usual.find(|at| volume_of(at, &mounts) == Some(Volume::Lasting)) {
+        let is_formatted = |folder: &String| files.exists(&Path::new(folder).join(META_PROPERTIES_NAME));
+        if !folders.iter().any(is_formatted) {
+            refuse!(
+                "The data in {} would be on no volume, and be lost with the container, while the volume of \
+                 {unused} is not used. Set log.dirs to {unused}, or mount the volume where log.dirs points.",
+                folders.join(", ")
+            );
+        }
         node.warnings.push(format!(
             "The data in {} is on no volume, and is lost with the container. The volume of {unused} is not used.",
             folders.join(", ")
@@ -109,6 +118,7 @@ pub(super) fn warn_of_mistakes(files: &dyn Files, node: &mut Description) {
              own is 1000, or 1001 in the target bitnami."
         ));
     }
+    Ok(())
 }
 
 /// Returns a folder that may hold data of this container's broker, whichever image has written it. A folder
@@ -408,16 +418,30 @@ mod data_folder_test {
     }
 
     #[test]
-    fn folder_beside_the_volume_or_without_permission_gets_a_warning() {
+    fn folder_beside_the_volume_is_refused_unless_it_has_data() {
         let mounts = "2 1 8:1 /named /var/lib/kafka/data rw - ext4 /dev/a rw";
         let warnings = |folder: &str, files: &[(&str, &str)]| {
             let mut node = node(&[("KAFKA_LOG_DIRS", folder)], &[], &[]).unwrap();
-            warn_of_mistakes(&settings(&[&[(MOUNTS, mounts)], files].concat()), &mut node);
-            node.warnings.concat()
+            let checked = check_placement(&settings(&[&[(MOUNTS, mounts)], files].concat()), &mut node);
+            checked.map(|()| node.warnings.concat()).map_err(|error| error.0)
         };
-        assert!(warnings(COMBINED, &[]).contains("is lost with the container"));
-        assert_eq!(warnings("/var/lib/kafka/data/a", &[]), "");
-        assert!(warnings(DATA_DIR, &[(DATA_DIR, "read-only")]).contains("chown"));
+        assert!(
+            warnings(COMBINED, &[])
+                .unwrap_err()
+                .contains("Set log.dirs to /var/lib/kafka/data")
+        );
+        let data = [("/tmp/kraft-combined-logs/meta.properties", "")];
+        assert!(
+            warnings(COMBINED, &data)
+                .unwrap()
+                .contains("is lost with the container")
+        );
+        assert_eq!(warnings("/var/lib/kafka/data/a", &[]).unwrap(), "");
+        assert!(
+            warnings(DATA_DIR, &[(DATA_DIR, "read-only")])
+                .unwrap()
+                .contains("chown")
+        );
     }
 
     #[test]

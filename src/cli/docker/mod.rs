@@ -201,8 +201,7 @@ fn choose_data_folder(container: &Container, node: &mut Description) -> Result<(
     } else {
         data_folder::choose(container, node)?;
     }
-    data_folder::warn_of_mistakes(container.files, node);
-    Ok(())
+    data_folder::check_placement(container.files, node)
 }
 
 /// Variables such as KAFKA_OPTS are read from the environment, which a program cannot safely change for
