@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::api::Level;
 use super::cluster::Identity;
+use super::in_node::ALLOW_INSECURE;
 use super::port::RegistryPort;
 use super::remote;
 use super::service::{Registry, RegistrySettings};
@@ -118,6 +119,7 @@ impl LoneRegistry {
         let listeners = listeners(&mut unread)?;
         let bind = |address| RegistryPort::bind(address, &ssl_keys);
         let ports: Vec<RegistryPort> = listeners.iter().map(bind).collect::<Result<_, _>>()?;
+        check_exposure(&mut unread, &client, &ssl_keys, &listeners, &ports)?;
         let identity = own_identity(&mut unread, &listeners, &ports, machine_name)?;
         let settings = registry_settings(&mut unread, identity)?;
         unread.warn_of_the_rest();
@@ -178,6 +180,45 @@ fn client_properties(unread: &mut Unread) -> Result<Properties, ConfigError> {
     }
     client.set("socket.connection.setup.timeout.ms", CONNECT_TIMEOUT_MS);
     Ok(client)
+}
+
+/// A lone registry asks for no password, so whoever reaches a port acts with its login at the brokers.
+/// `ports` has the bound port of each of the `listeners`.
+fn check_exposure(
+    unread: &mut Unread,
+    client: &Properties,
+    ssl_keys: &BTreeMap<String, String>,
+    listeners: &[ListenAddress],
+    ports: &[RegistryPort],
+) -> Result<(), ConfigError> {
+    let accepts_risk = unread.take_parsed(&[ALLOW_INSECURE], false)?;
+    let requires_certificate = ssl_keys.get("ssl.client.auth").is_some_and(|it| it == "required");
+    let protocol = client
+        .text("security.protocol")
+        .unwrap_or_default()
+        .to_uppercase();
+    let has_key = client.0.keys().any(|key| key.starts_with("ssl.keystore."));
+    let risk = if protocol.starts_with("SASL") || (protocol == "SSL" && has_key) {
+        "would let everybody act with the registry's login at the brokers"
+    } else if requires_certificate {
+        "would ask for no certificate"
+    } else {
+        return Ok(());
+    };
+    for (listener, port) in listeners.iter().zip(ports) {
+        if port.is_loopback || (listener.uses_tls && requires_certificate) {
+            continue;
+        }
+        let address = &listener.host_and_port;
+        if !accepts_risk {
+            return Err(ConfigError::rule(format!(
+                "The listener {address} {risk}. Use localhost, or https:// with \
+                 ssl.client.authentication=REQUIRED. {ALLOW_INSECURE}=true accepts the risk."
+            )));
+        }
+        warn!("{ALLOW_INSECURE} accepts that the listener {address} is open to everybody who reaches it.");
+    }
+    Ok(())
 }
 
 /// Where other instances reach this one. `ports` has the bound port of each of the `listeners`.
@@ -301,4 +342,46 @@ fn listeners(unread: &mut Unread) -> Result<Vec<ListenAddress>, ConfigError> {
             "expected http://host:port or https://host:port",
         )
     })
+}
+
+#[cfg(test)]
+mod alone_test {
+    use super::*;
+
+    #[test]
+    fn login_at_the_brokers_is_not_offered_to_the_network() {
+        let check = |address: &str, is_loopback: bool, lines: &str| {
+            let pairs = lines.split(' ').map(|line| line.split_once('=').unwrap());
+            let mut properties = BTreeMap::from_iter(pairs.map(|(key, text)| (key.into(), text.into())));
+            properties.insert(
+                "kafkastore.bootstrap.servers".to_owned(),
+                "localhost:1".to_owned(),
+            );
+            let mut unread = Unread { properties };
+            let (client, keys) = (
+                client_properties(&mut unread).unwrap(),
+                ssl_keys(&mut unread).unwrap(),
+            );
+            let local = ListenAddress::parse("127.0.0.1:0").unwrap();
+            let mut port = RegistryPort::bind(&local, &keys).unwrap();
+            port.is_loopback = is_loopback;
+            let listener = ListenAddress::parse(address).unwrap();
+            check_exposure(&mut unread, &client, &keys, &[listener], &[port]).is_ok()
+        };
+        let (sasl, mutual) = (
+            "kafkastore.security.protocol=SASL_SSL",
+            "ssl.client.authentication=REQUIRED",
+        );
+        assert!(!check(":1", false, sasl) && !check("https://:1", false, sasl));
+        assert!(!check(
+            ":1",
+            false,
+            "kafkastore.security.protocol=SSL kafkastore.ssl.keystore.location=a"
+        ));
+        assert!(!check(":1", false, mutual));
+        assert!(check("localhost:1", true, sasl));
+        assert!(check(":1", false, "kafkastore.security.protocol=SSL"));
+        assert!(check("https://:1", false, &format!("{sasl} {mutual}")));
+        assert!(check(":1", false, &format!("{sasl} {ALLOW_INSECURE}=true")));
+    }
 }

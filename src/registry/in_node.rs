@@ -29,7 +29,7 @@ use kavka_telemetry::{error, info, warn};
 
 const LISTENER: &str = "kavka.schema.registry.listener";
 const BROKER_LISTENER: &str = "kavka.schema.registry.broker.listener.name";
-const ALLOW_INSECURE: &str = "kavka.schema.registry.allow.insecure";
+pub(super) const ALLOW_INSECURE: &str = "kavka.schema.registry.allow.insecure";
 const LEVEL: &str = "kavka.schema.registry.compatibility.level";
 /// The registry's own `ssl.` keys look like those of a listener with this name.
 const TLS_NAME: &str = "registry";
