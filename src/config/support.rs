@@ -467,6 +467,9 @@ pub const REFUSED: &[RefusedKey] = &[
     ),
 ];
 
+/// Any other provider only gets a warning, because it does not change the protocol.
+const FIPS_PROVIDER: RefusedKey = refused("ssl.provider", &[], "its cryptography does not meet FIPS 140");
+
 /// kavka acts on this key if it names the built-in plug-in, and refuses it otherwise.
 const DESCRIPTION_PLUGIN: &str = "group.streams.topology.description.plugin.class";
 
@@ -563,6 +566,9 @@ pub fn refuse_unsupported_in(
 /// The entry of [`REFUSED`] that forbids this setting, if there is one. A waiver is not taken into account.
 pub(super) fn refusal_of(name: &str, text: &str) -> Option<&'static RefusedKey> {
     let base = base_key(name)?;
+    if base.name == FIPS_PROVIDER.key && text.to_uppercase().contains("FIPS") {
+        return Some(&FIPS_PROVIDER);
+    }
     let refused = REFUSED.iter().find(|refused| refused.key == base.name)?;
     (!is_harmless(refused, base, text)).then_some(refused)
 }

@@ -26,6 +26,7 @@ fn key_that_weakens_when_neglected_refuses_to_start() {
         ("authorizer.class.name", "com.example.Authorizer"),
         ("principal.builder.class", "a.B"),
         ("client.quota.callback.class", "a.B"),
+        ("listener.name.a.ssl.provider", "SunPKCS11-NSS-FIPS"),
         ("metric.reporters", "a.B"),
         (
             "metric.reporters",
@@ -53,6 +54,7 @@ fn limit_of_a_listener_must_be_a_count() {
 fn harmless_values_of_refused_keys_start() {
     for (key, text) in [
         ("authorizer.class.name", ""),
+        ("ssl.provider", "SunJSSE"),
         ("metric.reporters", ""),
         ("metric.reporters", "org.apache.kafka.common.metrics.JmxReporter"),
     ] {

@@ -25,6 +25,7 @@ use kavka_config::java::jvm_options::{system_property, variable_of};
 const CHAIN_LENGTH_MAX: usize = 10;
 const HANDSHAKE_MESSAGE_BYTES_MAX: usize = 32 * 1024;
 const KEY_LIMITS: &str = "jdk.tls.keyLimits";
+const FIRST_PROVIDER: &str = "security.provider.1";
 const DISTRUST_POLICIES: &str = "jdk.security.caDistrustPolicies";
 
 /// Like Java, kavka reads the properties once.
@@ -277,6 +278,16 @@ impl JvmGuards {
                 .is_some_and(|bytes| bytes < HANDSHAKE_MESSAGE_BYTES_MAX)
         {
             return Err(size.refused("kavka would accept larger messages"));
+        }
+        for name in ["com.redhat.fips", "org.bouncycastle.fips.approved_only"] {
+            if let Some(fips) = property(name).filter(|fips| fips.is("true")) {
+                return Err(fips.refused("kavka does not meet FIPS 140"));
+            }
+        }
+        if security(FIRST_PROVIDER)?.is_some_and(|class| class.to_uppercase().contains("FIPS")) {
+            return Err(ConfigError::rule(format!(
+                "{FIRST_PROVIDER} names a provider for FIPS 140, which kavka does not meet"
+            )));
         }
         check_key_limits(&security(KEY_LIMITS)?.unwrap_or_default())?;
         let disabled = DisabledAlgorithms::new(security)?;

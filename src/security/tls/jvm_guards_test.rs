@@ -191,6 +191,8 @@ fn guard_that_cannot_hold_stops_the_start_with_its_name() {
     for (name, value) in [
         ("com.sun.net.ssl.checkRevocation", "TRUE"),
         ("com.sun.net.ssl.enableECC", "false"),
+        ("org.bouncycastle.fips.approved_only", "true"),
+        ("security.provider.1", "a.BouncyCastleFipsProvider"),
         ("jdk.tls.maxHandshakeMessageSize", "4096"),
         ("jdk.tls.maxCertificateChainLength", "0x2"),
         ("jdk.tls.namedGroups", "ffdhe3072"),
