@@ -319,6 +319,7 @@ impl KafkaConfig {
         for key in &with_secrets {
             secrets::check_hidden(key)?;
         }
+        providers.refuse_unknown_variables(&properties, support::is_password)?;
         // Variables such as `${file:path:key}` are replaced in the values of all keys.
         let properties = providers.resolve(&properties, |_| true)?;
         Self::from_file_properties(&properties)
@@ -363,6 +364,7 @@ impl KafkaConfig {
                 "Secrets are read only when a node starts, so {key} can name one only in the node's file."
             )));
         }
+        providers.refuse_unknown_variables(dynamic_broker, |key| key.ends_with("sasl.jaas.config"))?;
         Self::from_sources(Sources {
             file: self.sources.file.clone(),
             dynamic_default: dynamic_default.clone(),

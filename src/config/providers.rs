@@ -186,6 +186,32 @@ impl ConfigProviders {
         Ok(resolved)
     }
 
+    /// Fails if one of the chosen passwords has a variable that no provider would replace, such as `${NAME}`
+    /// or one of a provider that is not declared. Anybody could guess that password.
+    pub(super) fn refuse_unknown_variables(
+        &self,
+        settings: &BTreeMap<String, String>,
+        is_chosen: impl Fn(&str) -> bool,
+    ) -> Result<(), ConfigError> {
+        let is_unknown = |rest: &str| {
+            let variable = rest.split_once('}').map_or("", |(variable, _)| variable);
+            let (name, _) = variable.split_once(':').unwrap_or((variable, ""));
+            let is_name = name
+                .chars()
+                .all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
+            is_name && !name.is_empty() && (name == variable || !self.0.contains_key(name))
+        };
+        let mut chosen = settings.iter().filter(|(key, _)| is_chosen(key));
+        match chosen.find(|(_, text)| text.split("${").skip(1).any(is_unknown)) {
+            Some((key, _)) => Err(ConfigError::rule(format!(
+                "{key} has a variable that no provider in {KEY} replaces, so its text would be the password. \
+                 Declare the provider, and write ${{PROVIDER:KEY}}. A password that really has such a text must \
+                 come from a provider too."
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// The keys whose values have a variable that names a Secret.
     #[doc(hidden)]
     pub fn keys_with_secrets(&self, settings: &BTreeMap<String, String>) -> Vec<String> {

@@ -95,8 +95,20 @@ fn variable_without_a_value_never_becomes_a_password() {
     let setting = [("ssl.key.password", "${p:KAVKA_NOT_SET}")];
     let error = load("EnvVar", &setting).unwrap_err();
     assert!(error.to_string().contains("a variable in ssl.key.password"));
-    let undeclared = KafkaConfig::development_with(&setting).unwrap();
-    assert!(undeclared.warnings()[0].contains("No provider in config.providers"));
+    const LINE: &str = "listener.name.new.plain.sasl.jaas.config";
+    for (text, is_refused) in [
+        ("${env:PATH}", true),
+        ("a${PATH}", true),
+        ("${p}", true),
+        ("a${+}${b", false),
+    ] {
+        let in_file = load("EnvVar", &[(LINE, text)]);
+        let stored = [(LINE.to_owned(), text.to_owned())].into();
+        let dynamic = load("EnvVar", &[])
+            .unwrap()
+            .with_dynamic(&BTreeMap::new(), &stored);
+        assert_eq!([in_file.is_err(), dynamic.is_err()], [is_refused; 2], "{text}");
+    }
 }
 
 #[test]
