@@ -19,6 +19,10 @@ use super::{
     tiering_checks,
 };
 
+/// This key of the file names the stored configs that the node leaves out.
+#[doc(hidden)]
+pub const IGNORED_CONFIGS: &str = "kavka.stored.configs.ignored";
+
 /// The values of `for_one_broker`.
 const FOR_ONE_BROKER: bool = true;
 const FOR_CLUSTER: bool = false;
@@ -141,7 +145,45 @@ pub fn validate_change(
     let changed = combined.map_err(listener_changes::as_answer)?;
     group_config::check_changed_defaults(&changed, proposed)?;
     check_reconfiguration(current, &changed)?;
+    refuse_ignored_logins(current, stored, proposed)?;
     Ok(changed)
+}
+
+/// An open listener of the file keeps the file's settings for logins. Whoever changes a password or demands
+/// certificates must not believe that this has locked anybody out.
+fn refuse_ignored_logins(
+    current: &KafkaConfig,
+    stored: &BTreeMap<String, String>,
+    proposed: &BTreeMap<String, String>,
+) -> Result<(), ConfigError> {
+    let applies_stored_sasl: bool = current.get("kavka.stored.sasl.settings.enable")?;
+    for (name, text) in proposed {
+        let Some(key) = support::base_key(name).map(|key| key.name) else {
+            continue;
+        };
+        let is_of_sasl = support::is_sasl_key(key) && !applies_stored_sasl;
+        let is_new = stored.get(name) != Some(text) && current.file_properties().get(name) != Some(text);
+        if !is_new || !(is_of_sasl || key == "ssl.client.auth") {
+            continue;
+        }
+        for endpoint in current.without_dynamic()?.listeners {
+            let (listener, protocol) = (endpoint.listener_name, endpoint.security_protocol);
+            let is_for_it = name == key || name.starts_with(&listener_changes::prefix_of(&listener));
+            let has_use_for_it = if is_of_sasl {
+                protocol.uses_sasl()
+            } else {
+                protocol.uses_tls()
+            };
+            if is_for_it && has_use_for_it && listener_changes::find(&current.listeners, &listener).is_some()
+            {
+                return Err(ConfigError::rule(format!(
+                    "The listener {listener} would not apply {name}, and would admit the same clients as \
+                     before. Change the node's properties file, and restart it."
+                )));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// A key whose feature kavka lacks blocks the change, even if it was `stored` before. Only an unchanged key
@@ -366,6 +408,15 @@ pub fn effective(
     let mut own = filter_usable(own, FOR_ONE_BROKER, &mut left_out);
     drop_stale_cordons(file, &mut own, &mut left_out);
     for (for_one_broker, level) in [(FOR_CLUSTER, &mut default), (FOR_ONE_BROKER, &mut own)] {
+        for name in ignored_configs(file) {
+            if level.remove(&name).is_some() {
+                left_out.push(LeftOut::new(
+                    &name,
+                    for_one_broker,
+                    format!("{IGNORED_CONFIGS} names it"),
+                ));
+            }
+        }
         for (name, text) in level {
             if let Some(bound) = group_config::capped_default(file, name, text) {
                 *text = bound.to_string();
@@ -379,6 +430,11 @@ pub fn effective(
         Err(_) => key_by_key(file, default, own, &mut left_out),
     };
     Effective { config, left_out }
+}
+
+#[doc(hidden)]
+pub fn ignored_configs(config: &KafkaConfig) -> Vec<String> {
+    config.get(IGNORED_CONFIGS).unwrap_or_default()
 }
 
 /// A cordon outlives the removal of its disk from `log.dirs`. The cordons of the other disks stay in force.

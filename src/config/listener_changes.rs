@@ -20,7 +20,7 @@ pub fn find<'a>(endpoints: &'a [Endpoint], name: &str) -> Option<&'a Endpoint> {
     endpoints.iter().find(|endpoint| endpoint.listener_name == name)
 }
 
-fn prefix_of(name: &str) -> String {
+pub(super) fn prefix_of(name: &str) -> String {
     format!("listener.name.{}.", name.to_lowercase())
 }
 
