@@ -6,9 +6,9 @@
 use super::{ConfigError, KafkaConfig};
 
 pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-const CLASS_NAME: &str = "authorizer.class.name";
+pub(super) const CLASS_NAME: &str = "authorizer.class.name";
 const SUPER_USERS: &str = "super.users";
-const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+pub(super) const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
 /// The keys that only an authorizer reads.
 pub const KEYS: [&str; 2] = [SUPER_USERS, ALLOW_EVERYONE];

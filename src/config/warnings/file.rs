@@ -9,7 +9,7 @@ use crate::support::{
 use crate::tiering_checks::{self, ManagerKey};
 use crate::{KafkaConfig, authorizer_config, describe, group_config, properties, providers};
 
-const MECHANISMS: [&str; 5] = ["gssapi", "oauthbearer", "plain", "scram-sha-256", "scram-sha-512"];
+pub(super) const MECHANISMS: [&str; 5] = ["gssapi", "oauthbearer", "plain", "scram-sha-256", "scram-sha-512"];
 
 /// Warns of unknown keys, of keys without effect, and of the values that Kafka warns of.
 pub(crate) fn of_file(config: &KafkaConfig) -> Vec<String> {
@@ -92,7 +92,7 @@ pub(super) fn remark_on_defined_key(
 
 /// Says why no listener reads `name`. A listener that only other nodes have is no fault if the protocol
 /// map names it, because nodes often share their files.
-fn fault_of_prefix(config: &KafkaConfig, key: &ConfigKey, name: &str) -> Option<String> {
+pub(super) fn fault_of_prefix(config: &KafkaConfig, key: &ConfigKey, name: &str) -> Option<String> {
     let prefix = name.strip_suffix(key.name)?;
     let mut parts = prefix.trim_start_matches(LISTENER_PREFIX).split_terminator('.');
     let (listener, mechanism) = (parts.next(), parts.next());

@@ -2,10 +2,12 @@
 //! `kavka status` shows it. A warning never holds the value of a password or of an unknown key.
 //!
 //! `file` judges the node's properties file, `stored` the configs in the metadata log, and `roles` compares
-//! the node's settings with those of the active controller.
+//! the node's settings with those of the active controller. What `safeguards` finds is no warning, but stops
+//! the start.
 
 mod file;
 pub mod roles;
+pub mod safeguards;
 pub mod stored;
 
 pub(super) use file::of_file;
