@@ -1,7 +1,7 @@
 //! Looks up the keys of one listener: `listener.name.<listener>.[<mechanism>.]<key>` wins over the plain key.
 
 use super::value::{self, FromConfigValue};
-use super::{ConfigDefinition, ConfigError, KafkaConfig};
+use super::{ConfigDefinition, ConfigError, KafkaConfig, listener_changes};
 
 #[derive(Debug, Clone)]
 pub struct ListenerSettings<'a> {
@@ -49,6 +49,23 @@ impl<'a> ListenerSettings<'a> {
     pub fn is_dynamic(&self, key: &str) -> bool {
         let name = self.name_in_force(key);
         self.config.dynamic_broker().contains_key(&name) || self.config.dynamic_default().contains_key(&name)
+    }
+
+    /// The keys that have a value, also unknown ones, except those with the prefix of another listener.
+    #[doc(hidden)]
+    pub fn possible_keys(&self) -> impl Iterator<Item = &'a str> {
+        let (config, own) = (self.config, self.listener_name);
+        let is_of_other = move |key: &str| {
+            let mut others = config
+                .listener_security_protocol_map
+                .keys()
+                .filter(|name| *name != own);
+            others.any(|name| key.starts_with(&listener_changes::prefix_of(name)))
+        };
+        let settings = config.file_properties().iter().chain(config.dynamic_broker());
+        settings
+            .filter(move |(key, text)| !text.trim().is_empty() && !is_of_other(key))
+            .map(|(key, _)| key.as_str())
     }
 
     /// Returns the value that is set, or the default.

@@ -195,6 +195,26 @@ fn unsecured_options_shape_the_token_and_its_check() {
 }
 
 #[test]
+fn listener_that_expects_signed_tokens_does_not_fall_back_to_unsigned_ones() {
+    for key in [
+        "sasl.oauthbearer.expected.issuer",
+        "sasl.oauthbearer.jwks.endpoint.uri",
+        "listener.name.USERS.sasl.oauthbearer.jwks.endpoint.url",
+    ] {
+        let error = build(server, &[(key, "a")], &[]).err().unwrap();
+        assert!(error.starts_with(key), "{error}");
+        assert!(build(server, &[(key, "a")], &[("unsecuredLoginStringClaim_sub", "a")]).is_ok());
+    }
+    let of_other = ("listener.name.plaintext.sasl.oauthbearer.expected.issuer", "a");
+    assert!(build(server, &[of_other], &[]).is_ok());
+    let of_strimzi = [
+        ("oauth.jwks.endpoint.uri", "a"),
+        ("unsecuredLoginStringClaim_sub", "a"),
+    ];
+    assert!(build(server, &[], &of_strimzi).is_err());
+}
+
+#[test]
 fn jwks_without_a_handler_class_takes_only_signed_tokens_in_their_time() {
     let (jwks, token) = jwks_and_token("a");
     let file = file_with(&jwks);

@@ -77,8 +77,8 @@ pub fn check_claim_rules(listener: &ListenerSettings, stand_in: &str) -> Result<
     refuse_missing_validator(&settings, module.as_ref()).map(|()| true)
 }
 
-/// Fails if the listener has other parts of Strimzi's library that show that its validator was forgotten.
-/// Strimzi's principal builder would keep everybody out then, and unsecured tokens would let anybody in.
+/// Fails if the listener has other settings that show that its validator was forgotten. Strimzi's principal
+/// builder would keep everybody out then, and unsecured tokens would let anybody in.
 fn refuse_missing_validator(
     settings: &ListenerSettings,
     module: Option<&LoginModule>,
@@ -91,18 +91,50 @@ fn refuse_missing_validator(
         return Ok(());
     } else if builder.eq_ignore_ascii_case(STRIMZI_PRINCIPAL_BUILDER) {
         "Strimzi's class in principal.builder.class"
-    } else if is_unsecured_by_default
-        && names_strimzi(settings, LOGIN_KEY)
-        && module.is_some_and(|module| StrimziOptions::new(settings, module).ask_for_validator())
-    {
+    } else if !is_unsecured_by_default {
+        return Ok(());
+    } else if module.is_some_and(|module| asks_for_strimzis_validator(settings, module)) {
         "Strimzi's options for the check of tokens"
     } else {
-        return Ok(());
+        return refuse_unchecked_claims(settings, module);
     };
     let listener = settings.listener_name().to_lowercase();
     Err(ConfigError::rule(format!(
         "With {cause}, the node needs listener.name.{listener}.oauthbearer.{VALIDATOR_KEY}={STRIMZI_VALIDATOR}"
     )))
+}
+
+/// Options from the environment count for all listeners, so they show nothing without Strimzi's login.
+fn asks_for_strimzis_validator(settings: &ListenerSettings, module: &LoginModule) -> bool {
+    let starts = ["oauth.jwks.", "oauth.introspection.", "oauth.valid."];
+    let is_of_validator = |name: &String| starts.iter().any(|start| name.starts_with(start));
+    module.options.keys().any(is_of_validator)
+        || (names_strimzi(settings, LOGIN_KEY) && StrimziOptions::new(settings, module).ask_for_validator())
+}
+
+/// For a listener without a JWKS. Fails if a key, however it is spelled, expects signed tokens, unless
+/// Kafka's `unsecured` options say that this listener is for unsigned ones.
+fn refuse_unchecked_claims(
+    settings: &ListenerSettings,
+    module: Option<&LoginModule>,
+) -> Result<(), ConfigError> {
+    let mut options = module.into_iter().flat_map(|module| module.options.keys());
+    if options.any(|name| name.starts_with("unsecured")) {
+        return Ok(());
+    }
+    let expects_signature = |key: &&str| {
+        let (key, words) = (key.to_lowercase(), ["jwk", "expected.iss", "expected.aud"]);
+        words.iter().any(|word| key.contains(word)) && !key.ends_with(".ms")
+    };
+    match settings.possible_keys().find(expects_signature) {
+        Some(key) => Err(ConfigError::rule(format!(
+            "{key} is set, but the listener {} has no {JWKS_URL}, so it would accept unsigned tokens from \
+             anybody. Set that key. If you want unsigned tokens, give the listener's JAAS line an option such \
+             as unsecuredLoginStringClaim_sub.",
+            settings.listener_name()
+        ))),
+        None => Ok(()),
+    }
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -56,6 +56,7 @@ pub(super) struct StrimziValidator {
 impl StrimziValidator {
     /// Blocks until the provider has been asked for its keys.
     pub fn new(options: &StrimziOptions) -> Result<Self, ConfigError> {
+        options.refuse_misspelled_checks()?;
         options.warn_of_ignored();
         Ok(Self {
             rules: StrimziRules::new(options)?,
@@ -88,6 +89,7 @@ impl StrimziValidator {
             .options
             .retain(|name, value| takes_any_text(name) || !value.contains(stand_in));
         let options = StrimziOptions::new(settings, &module);
+        options.refuse_misspelled_checks()?;
         StrimziRules::new(&options)?;
         KeySchedule::new(&options)?;
         provider::ssl_keys(&options)?;

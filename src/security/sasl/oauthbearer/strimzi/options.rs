@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use crate::sasl::mechanism::LoginModule;
 use crate::sasl::oauthbearer::endpoint::is_listed;
 use kavka_config::java::jvm_options::system_property;
+use kavka_config::warnings::safeguards::resembles;
 use kavka_config::{ConfigError, ListenerSettings};
 use kavka_telemetry::warn;
 
@@ -144,10 +145,24 @@ impl<'a> StrimziOptions<'a> {
         self.jaas.keys().filter_map(|key| key.strip_prefix("oauth."))
     }
 
-    pub(super) fn warn_of_ignored(&self) {
+    fn unknown_names(&self) -> impl Iterator<Item = &'a str> {
         let is_known =
             |name: &str| name.starts_with(EXTENSION_PREFIX) || KNOWN.split(' ').any(|known| known == name);
-        for name in self.names_in_jaas().filter(|name| !is_known(name)) {
+        self.names_in_jaas().filter(move |name| !is_known(name))
+    }
+
+    /// Without one of these options, the listener accepts more tokens.
+    pub(super) fn refuse_misspelled_checks(&self) -> Result<(), ConfigError> {
+        for check in ["check.audience", "custom.claim.check"] {
+            if !self.has(check) && self.unknown_names().any(|name| resembles(name, check)) {
+                return Err(self.error(check, "is misspelled, so tokens would pass without that check"));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn warn_of_ignored(&self) {
+        for name in self.unknown_names() {
             // In a dynamic config, a config provider may have put a secret of the node into the name.
             let name = if self.is_dynamic { "[hidden]" } else { name };
             warn!(

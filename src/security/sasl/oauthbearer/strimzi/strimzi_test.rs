@@ -266,6 +266,24 @@ fn refusal_comes_at_once_and_the_builder_needs_the_validator() {
 }
 
 #[test]
+fn misspelled_check_does_not_let_more_tokens_pass() {
+    let provider = TestProvider::start(Value::Null);
+    let mut module = provider.module(&case_with(json!({})));
+    module
+        .options
+        .insert("oauth.custom.claims.check".to_owned(), "@.team == 'a'".to_owned());
+    let config = KafkaConfig::development_with(&[(VALIDATOR_KEY, STRIMZI_VALIDATOR)]).unwrap();
+    let server = oauthbearer::server(&ListenerSettings::new(&config, "USERS"), &[module]);
+    assert!(
+        server
+            .err()
+            .unwrap()
+            .to_string()
+            .contains("oauth.custom.claim.check")
+    );
+}
+
+#[test]
 fn forgotten_validator_does_not_open_the_listener() {
     let config = KafkaConfig::development_with(&[(LOGIN_KEY, STRIMZI_LOGIN)]).unwrap();
     let module = TestProvider::start(Value::Null).module(&case_with(json!({})));
