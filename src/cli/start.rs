@@ -6,8 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Arg, Command};
+use rustix::fs::Mode;
+use rustix::process::umask;
 
 use kavka_config::KafkaConfig;
+use kavka_config::warnings::safeguards;
 use kavka_io::disk::{Disk, SystemDisk};
 use kavka_security::pattern_warnings;
 
@@ -57,7 +60,8 @@ pub(super) fn rereading(file: &Path, overrides: &[(String, String)]) -> Reread {
 /// Fails if [`run`] would refuse the arguments or the configuration.
 pub(super) fn check(arguments: &[OsString]) -> Result<(), CliError> {
     let arguments = parse_arguments(arguments)?;
-    node_config::load(arguments.file.as_deref(), &arguments.overrides).map(drop)
+    let config = node_config::load(arguments.file.as_deref(), &arguments.overrides)?;
+    Ok(safeguards::check(&config)?)
 }
 
 /// Returns when the node has shut down.
@@ -75,6 +79,9 @@ pub(super) fn run_node(
     // The console's port is bound first, so that a start that fails here has formatted nothing.
     let console = NodeConsole::open(&config, has_console_by_default)?;
     let registry = NodeRegistry::open(&config)?;
+    if matches!(launch, Launch::Image(_)) {
+        let_group_write();
+    }
     // This formats the log directories of a new node, if that is allowed.
     first_start::prepare_log_dirs(&disk, &config, launch)?;
     // Measuring requests costs time, and only the console's graphs need it.
@@ -96,6 +103,15 @@ pub(super) fn run_node(
         )?);
     }
     kavka_server::run_observed(config, reread, observers, measures_requests, progress).map_err(CliError::new)
+}
+
+/// A container may get another user id at its next start, and keep only its group. A umask that somebody has
+/// chosen stays.
+fn let_group_write() {
+    let before = umask(Mode::RWXO);
+    if before != Mode::WGRP | Mode::WOTH {
+        umask(before);
+    }
 }
 
 pub(super) fn parse_arguments(arguments: &[OsString]) -> Result<StartArguments, CliError> {

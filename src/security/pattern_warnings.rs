@@ -1,12 +1,23 @@
-//! Finds the regular expressions in a node's properties that may not match what their author meant. For
-//! example, kavka runs Java's possessive `\w++` as a greedy `\w+`, which may match more names.
+//! Finds the regular expressions in a node's properties that may not match what their author meant.
 
 use std::collections::BTreeSet;
 
 use super::sasl::gssapi;
 use super::tls;
 use kavka_config::java::java_pattern;
-use kavka_config::{KafkaConfig, value};
+use kavka_config::{ConfigError, KafkaConfig, value};
+
+/// kavka would run Java's possessive `\w++` as a greedy `\w+`. That may match more names, and so give a
+/// stranger the principal of somebody else.
+#[doc(hidden)]
+pub fn refuse_possessive(config: &KafkaConfig) -> Result<(), ConfigError> {
+    match of(config).iter().find(|it| it.contains(java_pattern::POSSESSIVE)) {
+        Some(fault) => Err(ConfigError::rule(format!(
+            "{fault} Write it without the + that makes it possessive."
+        ))),
+        None => Ok(()),
+    }
+}
 
 /// Returns each warning once, however many listeners share its pattern.
 pub fn of(config: &KafkaConfig) -> BTreeSet<String> {

@@ -11,12 +11,14 @@ use super::sasl::{self, NodeSasl};
 use super::{ServerError, millis};
 use kavka_client::{Address, ClientError, Connector};
 use kavka_config::java::jvm_options;
+use kavka_config::warnings::safeguards;
 use kavka_config::{ConfigError, CurrentConfig, KafkaConfig, ListenerSettings};
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_log::meta_properties::CLUSTER_METADATA_DIR_NAME;
 use kavka_metadata::{ConfigResource, MetadataDelta, MetadataImage, MetadataPublisher};
 use kavka_protocol::messages::ApiVersionsRequest;
 use kavka_raft::QUORUM_STATE_FILE_NAME;
+use kavka_security::pattern_warnings;
 use kavka_security::tls::{NodeTls, TlsClient};
 
 pub(super) struct NodeSecurity {
@@ -30,6 +32,8 @@ impl NodeSecurity {
     pub(super) fn new(config: &KafkaConfig, clock: &Arc<dyn Clock>) -> Result<Self, ServerError> {
         // Some security settings come from the JVM options in the environment, so those must be readable.
         jvm_options::check()?;
+        safeguards::check(config)?;
+        pattern_warnings::refuse_possessive(config)?;
         let metadata_log = config.metadata_log_dir.join(CLUSTER_METADATA_DIR_NAME);
         let has_run_before = metadata_log.join(QUORUM_STATE_FILE_NAME).exists();
         // A node that has run before may have dynamic configs that name other key stores than its properties
@@ -61,6 +65,7 @@ impl NodeSecurity {
 /// Reads the key stores and the JAAS settings as a start would, for `kavka check`.
 pub fn check(config: &KafkaConfig, may_have_stored_configs: bool) -> Result<NodeTls, ConfigError> {
     jvm_options::check()?;
+    pattern_warnings::refuse_possessive(config)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let tls = NodeTls::new(config, may_have_stored_configs)?;
     // Stored SASL settings never stop a start, so only those of the properties file are checked.

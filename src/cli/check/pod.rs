@@ -9,7 +9,7 @@ use super::settings::report_plug_in;
 use kavka_config::providers::{self, ConfigProviders};
 use kavka_config::{ConfigError, KafkaConfig, ListenerSettings, describe, secrets, support, value};
 use kavka_security::sasl::oauthbearer;
-use kavka_security::tls;
+use kavka_security::{pattern_warnings, tls};
 
 /// This text takes the place of each variable, such as `${provider:path:key}`.
 const STAND_IN: &str = "unseen";
@@ -87,6 +87,9 @@ fn remove_variables(file: &mut BTreeMap<String, String>) -> Vec<String> {
 
 /// Checks those settings of TLS and OAuth that need neither a key nor the network.
 pub(super) fn check_listeners(config: &KafkaConfig, report: &mut Report) {
+    if let Err(error) = pattern_warnings::refuse_possessive(config) {
+        report_failed_start(&error, report);
+    }
     for listener in config.listeners.iter() {
         let (name, protocol) = (&listener.listener_name, listener.security_protocol);
         let settings = ListenerSettings::new(config, name);

@@ -9,6 +9,7 @@ use crate::strimzi::plug_ins;
 use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
 use kavka_config::describe::ConfigSource;
 use kavka_config::group_config::built_in_assignor;
+use kavka_config::warnings::safeguards;
 use kavka_config::{KafkaConfig, dynamic_config, providers, support, value};
 use kavka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsSynonym,
@@ -35,6 +36,10 @@ pub(super) fn check_file(properties: BTreeMap<String, String>, report: &mut Repo
     }
     match KafkaConfig::from_properties(harmless) {
         Ok(config) => {
+            for ignored in safeguards::ignored(&config) {
+                let advice = "kavka would not start. Correct the key, or remove it if you do not want it.";
+                report.obstacle(Subject::Security, ignored, advice);
+            }
             for warning in config.warnings() {
                 report.note(Subject::Settings, warning);
             }

@@ -84,7 +84,7 @@ static WORD_BEYOND_ASCII: LazyLock<Option<Regex>> =
     LazyLock::new(|| build(r"[\p{Alphabetic}\p{M}\p{Nd}\p{Pc}\p{Join_Control}&&[^\x00-\x7f]]"));
 
 // The warnings. Each continues the words "The pattern ...".
-const POSSESSIVE: &str = "has a possessive repetition, which kavka runs as a greedy one, so it may match \
+pub const POSSESSIVE: &str = "has a possessive repetition, which kavka runs as a greedy one, so it may match \
     names that it does not match in Apache Kafka";
 const BRACKETED_NAME: &str = "has [[:name:]], which is a list of letters, as in Java, although older \
     versions of kavka took it for a class; write a class as \\p{Alpha}";

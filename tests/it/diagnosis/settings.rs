@@ -20,7 +20,7 @@ fn keys_of_the_file_without_effect_are_named() {
         ("num.io.threads", "99"),
         ("listener.name.PLAINTEXT.max.connections", "5"),
         ("listener.name.typo.ssl.client.auth", "required"),
-        ("listener.name.plaintext.ssl.client.auth", "required"),
+        ("listener.name.plaintext.ssl.keystore.type", "PEM"),
         ("metadata.log.segment.ms", "0"),
     ]);
     for words in [
