@@ -95,8 +95,8 @@ pub(super) fn voter_warning(
     }
 }
 
-/// Warns if the cluster has ACLs, but this node has no authorizer. As in Kafka, such a node starts, because
-/// that is how an operator switches authorization off.
+/// Warns if the cluster has ACLs, but this node has no authorizer. That is what remains when an operator has
+/// switched authorization off.
 pub(super) fn unenforced_acls(config: &KafkaConfig, image: &MetadataImage) -> Option<String> {
     let count = image.acls.by_id.len();
     (count > 0 && !authorizer_config::is_enabled(config)).then(|| {

@@ -9,6 +9,7 @@ mod claims;
 mod clock_watch;
 #[doc(hidden)]
 pub mod cluster_checks;
+mod cluster_safeguards;
 mod control_plane;
 mod cordons;
 mod dynamic_config;

@@ -25,8 +25,8 @@ use super::quota_publisher::QuotaPublisher;
 use super::setting_warnings::SettingWarnings;
 use super::storage::{self, Storage};
 use super::{
-    NodeEnvironment, Observation, ServerError, claims, cluster_checks, millis, registration, services,
-    tiered_topics,
+    NodeEnvironment, Observation, ServerError, claims, cluster_checks, cluster_safeguards, millis,
+    registration, services, tiered_topics,
 };
 use kavka_api::{Broker, InProcessController, Router};
 use kavka_client::LocalController;
@@ -213,6 +213,8 @@ impl Node {
         let (broker, plane, config) = (&self.broker, &self.plane, &self.environment.config);
         plane.wait_for_first_image(config).await?;
         plane.check_features(config)?;
+        cluster_safeguards::check_stored_classes(config, &broker.metadata.load())?;
+        cluster_safeguards::check_authorizer(config, &plane.channel).await?;
         tiered_topics::check(config, &broker.metadata.load(), &*self.environment.disk)?;
         let logs = &self.storage.logs;
         // The registration carries this epoch, which is negative unless the last shutdown was clean.
@@ -299,13 +301,12 @@ impl Node {
         // Dynamic configs may have removed a listener of `server.properties`. That listener is dropped before
         // the check of TLS, because its key stores may be gone.
         self.broker_listeners.drop_replaced(&mut self.listeners.broker);
-        self.broker.tls.check_started()?;
+        let (current, started) = (self.broker.current_config.load(), self.broker.tls.check_started());
+        started.map_err(|error| cluster_safeguards::explain_stores(&current, error))?;
         let security = &self.environment.security;
-        security.sasl.consider_stored_settings(
-            &self.environment.config,
-            &self.broker.current_config.load(),
-            &security.to_brokers,
-        )?;
+        security
+            .sasl
+            .consider_stored_settings(&self.environment.config, &current, &security.to_brokers)?;
         Ok(())
     }
 

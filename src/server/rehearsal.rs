@@ -7,14 +7,15 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::join3;
 use tokio::sync::Mutex;
 
-use super::{NodeEnvironment, security};
+use super::{NodeEnvironment, cluster_safeguards, security};
 use kavka_api::Broker;
 use kavka_api::context::Rehearse;
 use kavka_client::{Address, Connector};
 use kavka_concepts::rehearsal;
+use kavka_config::warnings::safeguards;
 use kavka_config::{ConfigError, KafkaConfig, dynamic_config};
 use kavka_io::threads;
 use kavka_log::meta_properties::META_PROPERTIES_NAME;
@@ -80,6 +81,10 @@ struct NextStart {
 
 fn read_files(broker: &Broker, reread: Option<Reread>) -> Result<NextStart, ConfigError> {
     let file = reread.map_or_else(|| broker.config.without_dynamic(), |reread| reread())?;
+    safeguards::check(&file)?;
+    if file.is_broker() {
+        cluster_safeguards::check_stored_classes(&file, &broker.metadata.image())?;
+    }
     let running = broker.current_config.load();
     let config = dynamic_config::effective(&file, running.dynamic_default(), running.dynamic_broker()).config;
     let may_have_more_configs = false;
@@ -152,15 +157,24 @@ async fn rejoin(broker: &Broker, next: NextStart) -> Vec<String> {
     let brokers = Vec::from_iter(endpoints.map(|it| Address::new(&*it.host, it.port)));
     // A controller that is the only voter needs no other.
     let mut controllers = security::controller_addresses(&next.config);
-    if next.config.is_controller() && broker.raft.voters().len() == 1 {
+    let is_only_voter = next.config.is_controller() && broker.raft.voters().len() == 1;
+    if is_only_voter {
         controllers.clear();
     }
-    let (of_controllers, of_brokers) = join(
+    let missing_authorizer = async {
+        match next.config.is_broker() && !is_only_voter {
+            true => cluster_safeguards::missing_authorizer(&next.config, &broker.controller_channel).await,
+            false => Ok(None),
+        }
+    };
+    let (missing_authorizer, of_controllers, of_brokers) = join3(
+        missing_authorizer,
         security::failures_to_connect(&next.to_controllers, &controllers, CONNECT_TIMEOUT),
         security::failures_to_connect(&next.to_brokers, &brokers, CONNECT_TIMEOUT),
     )
     .await;
     let mut obstacles = next.obstacles;
+    obstacles.extend(missing_authorizer.ok().flatten());
     for (whom, failures) in [("controllers", of_controllers), ("brokers", of_brokers)] {
         obstacles.extend(
             failures
