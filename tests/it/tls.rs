@@ -345,6 +345,9 @@ fn dynamic_key_store_is_validated_and_outlives_a_restart() {
     }
     assert!(authority.is_presented(&node, &first));
     assert_eq!(set(&second.path).0, ErrorCode::None);
+    let client_auth = ("listener.name.plaintext.ssl.client.auth", SET, "required");
+    let (_, message) = alter(&mut admin, BROKER, "1", &[client_auth]);
+    assert!(message.unwrap().contains("would not apply"));
     wait_until("the new certificate is in force", || {
         authority.is_presented(&node, &second)
     });
@@ -357,13 +360,11 @@ fn dynamic_key_store_is_validated_and_outlives_a_restart() {
     node.terminate();
     fs::remove_file(&second.path).unwrap();
     fs::rename(aside, &first.path).unwrap();
-    assert!(
-        !kavka_command(&[&node.properties_path()])
-            .output()
-            .unwrap()
-            .status
-            .success()
-    );
+    node.launch();
+    node.wait_for_failure(&format!("kavka.stored.configs.ignored={KEY_STORE_OF_LISTENER}"));
+    node.configure(&[("kavka.stored.configs.ignored", KEY_STORE_OF_LISTENER)]);
+    node.start_again();
+    assert!(authority.is_presented(&node, &first));
 }
 
 #[test]
