@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use crate::diagnosis::PATIENCE_MS;
 use kavka_cluster_client::admin::lag::{GroupLag, Position};
-use kavka_cluster_client::internal_retention::CONFIG_KEYS;
 use kavka_cluster_client::{Cluster, ClusterError, Metadata};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::ConfigResource;
@@ -154,7 +153,8 @@ async fn retention_limits(cluster: &Cluster, positions: &[&Position]) -> BTreeMa
         return limits;
     }
     let resources = Vec::from_iter(topics.into_iter().map(ConfigResource::topic));
-    let described = cluster.describe_configs(&resources, Some(CONFIG_KEYS)).await;
+    let keys = ["cleanup.policy", "retention.ms", "retention.bytes"];
+    let described = cluster.describe_configs(&resources, Some(&keys)).await;
     for (topic, configs) in described.into_iter().flatten() {
         let value = |key: &str| {
             configs

@@ -44,21 +44,12 @@ pub struct Answers {
     pub(crate) transactions: Vec<OpenTransaction>,
     /// The retention of the largest topics on the disks that run out of space, by topic name.
     pub(crate) retentions: BTreeMap<String, Retention>,
-    pub(crate) expiring_topics: Vec<ExpiringTopic>,
     pub(crate) bootstrap: Vec<(Address, ClusterResult<Registrations>)>,
     pub(crate) lagging_partitions: Vec<LaggingPartition>,
     pub(crate) unassigned_groups: Vec<String>,
     pub(crate) backlogs: Backlogs,
     pub(crate) has_ignored_protection: bool,
     pub(crate) mirrors: Mirrors,
-}
-
-/// One of the cluster's own topics, whose configs let it lose records that are still needed.
-#[derive(Debug)]
-pub(crate) struct ExpiringTopic {
-    pub(crate) name: String,
-    /// What its records are, as in "the committed offsets of groups".
-    pub(crate) content: &'static str,
 }
 
 pub struct BrokerAnswers {
@@ -145,7 +136,6 @@ pub struct Overview {
     pub(crate) transactions: Vec<OpenTransaction>,
     /// The retention of the largest topics on the disks that run out of space, by topic name.
     pub(crate) retentions: BTreeMap<String, Retention>,
-    pub(crate) expiring_topics: Vec<ExpiringTopic>,
     /// What each bootstrap address has said, if there are several.
     pub(crate) bootstrap: Vec<(Address, ClusterResult<Registrations>)>,
     pub(crate) lagging_partitions: Vec<LaggingPartition>,
@@ -235,7 +225,6 @@ impl Overview {
         let mut overview = Self {
             transactions: answers.transactions,
             retentions: answers.retentions,
-            expiring_topics: answers.expiring_topics,
             bootstrap: answers.bootstrap,
             lagging_partitions: answers.lagging_partitions,
             unassigned_groups: answers.unassigned_groups,

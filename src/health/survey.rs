@@ -6,12 +6,11 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use tokio::time::Instant;
 
-use super::overview::{Answers, BrokerAnswers, ExpiringTopic};
+use super::overview::{Answers, BrokerAnswers};
 use super::{backlogs, large_topics, mirrors, open_transactions, routes, stuck_partitions};
 use kavka_client::Probe;
 use kavka_cluster_client::admin::lag::{Commits, GroupLag};
 use kavka_cluster_client::admin::registrations::Registrations;
-use kavka_cluster_client::internal_retention;
 use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Node, Topic};
 use kavka_concepts::ConfigResource;
 use kavka_concepts::node_report::NodeReport;
@@ -59,11 +58,10 @@ pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
         true => Vec::from_iter(brokers.values().map(|broker| (&broker.node, &broker.report))),
         false => Vec::new(),
     };
-    let ((min_isrs, hidden_topics, lags), transactions, retentions, expiring_topics, reports_of_fenced) = tokio::join!(
+    let ((min_isrs, hidden_topics, lags), transactions, retentions, reports_of_fenced) = tokio::join!(
         ask_of_topics(cluster, &metadata, &brokers, &commits),
         open_transactions::ask(cluster, &reports, &metadata),
         large_topics::retentions(cluster, &brokers),
-        expiring_topics(cluster, &metadata),
         ask_fenced_brokers(cluster, &registrations)
     );
     let (lagging_partitions, unassigned_groups, backlogs) = match (&metadata, &lags) {
@@ -94,7 +92,6 @@ pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
         coordinator_failures: commits.failures,
         transactions,
         retentions,
-        expiring_topics,
     })
 }
 
@@ -171,33 +168,6 @@ async fn unassigned_groups(cluster: &Cluster, lags: &[GroupLag]) -> Vec<String> 
             .then_some(id)
     });
     unassigned.collect()
-}
-
-/// A topic whose configs cannot be read is left out. Many who may watch a cluster may not read them.
-async fn expiring_topics(cluster: &Cluster, metadata: &ClusterResult<Metadata>) -> Vec<ExpiringTopic> {
-    let topics = metadata.iter().flat_map(Metadata::known_topics);
-    let guarded = topics.filter(|(name, _)| internal_retention::is_guarded(name));
-    let resources = Vec::from_iter(guarded.map(|(name, _)| ConfigResource::topic(name)));
-    if resources.is_empty() {
-        return Vec::new();
-    }
-    let described = cluster.describe_configs(&resources, Some(internal_retention::CONFIG_KEYS));
-    let expiring = described
-        .await
-        .into_iter()
-        .flatten()
-        .filter_map(|(topic, configs)| {
-            let configs = configs.ok()?;
-            let value = |key: &str| {
-                let entry = configs.iter().find(|entry| entry.name.as_str() == key)?;
-                Some(entry.value.as_ref()?.to_string())
-            };
-            Some(ExpiringTopic {
-                content: internal_retention::what_expires(&topic.name, &value)?,
-                name: topic.name.to_string(),
-            })
-        });
-    expiring.collect()
 }
 
 fn has_timed_out<T>(answer: &ClusterResult<T>) -> bool {

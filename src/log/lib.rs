@@ -51,6 +51,8 @@ mod unified_log;
 pub use cleaner::LogCleanerConfig;
 #[doc(hidden)]
 pub use copied_batches::CopiedBatches;
+#[doc(hidden)]
+pub use dirs::context::overrule_config;
 pub use dirs::folder::{Folder, FolderKind};
 pub use dirs::reserve::ReserveUse;
 pub use error::LogError;

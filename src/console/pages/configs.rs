@@ -16,7 +16,7 @@ use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::describe::ConfigSource;
 use kavka_config::dynamic_config::{changeable_for_listener, needs_listener_prefix};
 use kavka_security::acl::AclOperation::{self, AlterConfigs, DescribeConfigs};
-use kavka_tools::configs::expiry;
+use kavka_tools::configs::mark;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::prepares("config", Section::None, |visit| Box::pin(form(visit))),
@@ -350,7 +350,7 @@ async fn preview(visit: &Visit) -> ConsoleResult {
         Some(new) => ConfigChange::Set(config.key.to_owned(), new.to_owned()),
         None => ConfigChange::Delete(config.key.to_owned()),
     };
-    let expiries = expiry::warnings(&visit.cluster, &config.resource, &[change]).await;
+    let unmarking = mark::warning(&visit.cluster, &config.resource, &[change]).await;
     let warning = warning(config.key);
     // The way back leads to the form, which keeps what was typed.
     let back = match new {
@@ -363,7 +363,7 @@ async fn preview(visit: &Visit) -> ConsoleResult {
             Some(new) => { input type="hidden" name="value" value=(new); },
             None => { input type="hidden" name="default" value="true"; },
         }
-        @for sentences in &expiries { (widgets::notice(Tone::Bad, html! { (sentences) })) }
+        @if let Some(sentences) = &unmarking { (widgets::notice(Tone::Bad, html! { (sentences) })) }
         @match warning {
             Some(warning) => { (widgets::notice(Tone::Warn, html! { (warning) })) (forms::confirm("Change it", &back)) },
             None => (forms::submit("Change it", &back)),

@@ -69,7 +69,6 @@ pub(super) enum Kind {
     UnderMinIsr,
     UnderReplicated,
     InternalTopicMissing,
-    InternalTopicExpires,
     SecurityClassIgnored,
     MirrorSilent,
     MirrorTopicStopped,

@@ -1,12 +1,11 @@
-//! Findings about the cluster's own topics: one cannot be created, was deleted, expires, or has too few
-//! replicas. Pure.
+//! Findings about the cluster's own topics: one cannot be created, was deleted, or has too few replicas.
+//! Pure.
 
 use std::collections::BTreeSet;
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed};
-use crate::overview::ExpiringTopic;
 use kavka_cluster_client::internal_retention::contents_of;
 use kavka_cluster_client::mirror_state::STATE_TOPIC;
 use kavka_concepts::node_report::TroubleKind;
@@ -38,7 +37,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         .values()
         .filter(|broker| broker.takes_replicas())
         .count();
-    let mut findings = Vec::from_iter(overview.expiring_topics.iter().map(|topic| expires(case, topic)));
+    let mut findings = Vec::new();
     let mut seen = BTreeSet::new();
     for reported in case.reported() {
         if let TroubleKind::InternalTopicDeleted { topic } = reported.kind
@@ -106,31 +105,6 @@ fn deleted(case: &Case<'_>, topic: &str) -> Option<Finding> {
         .step("If it was a mistake, add the topic to kavka.protected.topics. This shows who has deleted it:")
         .command(case.command("changes", &flag("topic", topic)));
     Some(finding)
-}
-
-fn expires(case: &Case<'_>, topic: &ExpiringTopic) -> Finding {
-    let ExpiringTopic { name, content } = topic;
-    let title = format!("Retention may delete records of the topic {name}.");
-    let effect = format!(
-        "They are {content}. Some may be gone already. Those are served from memory until the next restart \
-         or failover, and are then lost."
-    );
-    let change = format!(
-        "--alter {} --add-config retention.ms=-1,retention.bytes=-1",
-        flag("topic", name)
-    );
-    // The coordinator of share groups deletes its old records itself, which compaction would forbid.
-    let policy = if name == SHARE_GROUP_STATE_TOPIC {
-        ""
-    } else {
-        ",cleanup.policy=compact"
-    };
-    Finding::new(Kind::InternalTopicExpires, Level::Trouble, title, effect)
-        .step(
-            "Keep its records from now on. That does not bring back deleted records. If its earliest offset \
-             is above 0, then before any restart save the schemas, or let each group commit again:",
-        )
-        .command(case.command("configs", &(change + policy)))
 }
 
 /// A topic that does not exist is a finding only if a node reports that it cannot be created.

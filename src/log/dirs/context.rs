@@ -11,11 +11,13 @@ use super::LogDir;
 use super::open_file_cache::OpenFileCache;
 use crate::unified_log::settings::SettingsByPartition;
 use crate::{LogConfig, LogError, LogManagerConfig, RecoveryProgress, TopicPartition};
-use kavka_concepts::copy_append::MARK;
+use kavka_concepts::copy_append::{MARK, MIRROR_STATE_TOPIC};
 use kavka_config::tiering::TierPolicy;
 use kavka_io::clock::Clock;
 use kavka_io::disk::Disk;
-use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
+use kavka_protocol::internal_topics::{
+    GROUP_METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, is_internal,
+};
 
 /// How many different configurations are remembered for sharing.
 const RECENT_CONFIGS_MAX: usize = 32;
@@ -34,6 +36,28 @@ pub type TierPolicies = Box<dyn Fn(&str) -> Option<TierPolicy> + Send + Sync>;
 
 /// Says whether the topic of this name has a `max.message.bytes` of its own.
 pub type OwnLimits = Box<dyn Fn(&str) -> bool + Send + Sync>;
+
+/// Replaces the settings that would endanger one of the cluster's own topics.
+#[doc(hidden)]
+pub fn overrule_config(topic: &str, config: &mut LogConfig) {
+    if topic == REMOTE_LOG_METADATA_TOPIC {
+        // A local segment is deleted once a record of this topic says that the segment is copied. Each
+        // record is flushed, so that a power loss cannot take it back.
+        config.flush_messages = 1;
+        // The records have no keys, so compaction would drop them all. A controller of Apache Kafka
+        // lets users set that policy all the same.
+        config.cleanup_policy.retain(|policy| policy != "compact");
+    }
+    if is_internal(topic) || ["_schemas", MIRROR_STATE_TOPIC].contains(&topic) {
+        // A record of these is needed until another replaces it, however old it is.
+        (config.retention_ms, config.retention_bytes) = (-1, -1);
+    }
+    // Without retention, only compaction keeps these two from filling the disk.
+    let is_busy = [GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC].contains(&topic);
+    if is_busy && config.is_deleting() && !config.is_compacted() {
+        config.cleanup_policy.push("compact".to_owned());
+    }
+}
 
 pub struct LogContext {
     pub disk: Arc<dyn Disk>,
@@ -85,18 +109,10 @@ impl LogContext {
         })
     }
 
-    /// Returns the configuration that the partition's log is to use. That is `config`, except that
-    /// `__remote_log_metadata` gets the settings that it needs. Logs with equal configurations share one
+    /// Returns the configuration that the partition's log is to use. Logs with equal configurations share one
     /// copy, because most nodes have only a few different ones.
     pub fn share_config(&self, partition: &TopicPartition, mut config: LogConfig) -> Arc<LogConfig> {
-        if &*partition.topic == REMOTE_LOG_METADATA_TOPIC {
-            // A local segment is deleted once a record of this topic says that the segment is copied. Each
-            // record is flushed, so that a power loss cannot take it back.
-            config.flush_messages = 1;
-            // The records have no keys, so compaction would drop them all. A controller of Apache Kafka
-            // lets users set that policy all the same.
-            config.cleanup_policy.retain(|policy| policy != "compact");
-        }
+        overrule_config(&partition.topic, &mut config);
         // The most recently used configuration comes first, and the least recently used one is dropped.
         let mut recent = self.recent_configs.lock();
         let known = recent.iter().position(|known| **known == config);

@@ -5,7 +5,7 @@
 //! entity            what the flags point at: a topic, a broker, a user with a client, ...
 //! changes           reads what is to be added and deleted
 //! resources         the configs of topics, brokers, loggers, groups and subscriptions to metrics
-//! expiry            warns of a change that lets the records of an internal topic expire
+//! mark              warns of a change that removes the mark of a mirror
 //! clients           quotas and SCRAM credentials
 //! client_metrics    the tool `client-metrics`
 //! ```
@@ -15,7 +15,7 @@ mod client_metrics;
 mod clients;
 mod command;
 mod entity;
-pub mod expiry;
+pub mod mark;
 mod resources;
 
 use kavka_shell::Tool;

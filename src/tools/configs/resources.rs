@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::changes::Changes;
 use super::entity::{Entity, EntityType};
-use super::expiry;
+use super::mark;
 use kavka_cluster_client::admin::configs::{ConfigChange, ConfigEntry};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
@@ -67,7 +67,7 @@ pub(super) async fn alter(
         .into_iter()
         .map(|(key, value)| ConfigChange::Set(key, value));
     let changes = Vec::from_iter(deleted.chain(added));
-    for warning in expiry::warnings(cluster, &resource, &changes).await {
+    if let Some(warning) = mark::warning(cluster, &resource, &changes).await {
         call.out.warn(&warning);
     }
     Ok(cluster.alter_configs_of(&resource, changes).await?)

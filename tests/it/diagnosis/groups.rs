@@ -97,16 +97,28 @@ fn group_whose_subscription_matches_nothing_is_named() {
 }
 
 #[test]
-fn retention_of_the_committed_offsets_is_trouble() {
-    let node = Node::start(&[("offsets.topic.num.partitions", "1")]);
-    find_coordinator(&mut Client::connect(node.address()), "readers");
-    let operator = Operator::at(&node);
-    let change = "--alter --topic __consumer_offsets --add-config cleanup.policy=delete,retention.ms=100000";
-    operator.run("configs", change);
-    let finding = operator.sees("internal_topic_expires", "__consumer_offsets");
-    assert_eq!(finding.exit_code, 2);
-    operator.follows(&finding, "Keep its records");
-    operator.sees_it_go("internal_topic_expires");
+fn retention_leaves_the_topics_of_the_cluster_alone() {
+    let node = Node::start(&[
+        ("log.retention.check.interval.ms", "50"),
+        ("log.initial.task.delay.ms", "0"),
+        ("offsets.topic.num.partitions", "1"),
+    ]);
+    let (mut client, operator) = (Client::connect(node.address()), Operator::at(&node));
+    for name in ["_schemas", "orders"] {
+        topic::create(&mut client, name, 1, &[]);
+        topic::produce(&mut client, name, 0, topic::large_batch(100)).unwrap();
+    }
+    find_coordinator(&mut client, "readers");
+    crate::offsets::commit(&mut client, "readers", "orders", &[(0, 1)]);
+    let earliest = |name| operator.run("get-offsets", &format!("--topic {name} --time earliest"));
+    for name in ["_schemas", "__consumer_offsets", "orders"] {
+        let change = "--add-config cleanup.policy=delete,retention.ms=1,retention.bytes=0";
+        operator.run("configs", &format!("--alter --topic {name} {change}"));
+    }
+    wait_until("retention has run", || earliest("orders") == "orders:0:1\n");
+    for name in ["_schemas", "__consumer_offsets"] {
+        assert_eq!(earliest(name), format!("{name}:0:0\n"));
+    }
 }
 
 #[test]

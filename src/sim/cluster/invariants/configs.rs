@@ -13,11 +13,13 @@ use super::super::log_files::{self, StoredBatch};
 use super::super::world::World;
 use super::{PartitionInvariants, registration};
 use crate::isolation::note;
-use kavka_concepts::copy_append::{MARK, MARK_KEY};
+use kavka_concepts::copy_append::{MARK, MARK_KEY, MIRROR_STATE_TOPIC};
 use kavka_config::dynamic_config;
-use kavka_log::{LogConfig, UnifiedLog};
+use kavka_log::{LogConfig, UnifiedLog, overrule_config};
 use kavka_metadata::{ConfigResource, MetadataImage};
-use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
+use kavka_protocol::internal_topics::{
+    GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC, is_internal,
+};
 use kavka_record::{Record, records_of};
 
 /// Retention also counts the records that are not committed yet, so the check allows for that many bytes.
@@ -67,8 +69,16 @@ impl Cleanup {
             of_topic.and_then(|set| set.get(key)).or_else(default)
         };
         let number = |key: &str, default: i64| text(key).map_or(default, |text| text.parse().unwrap());
+        let policy = match (topic, text("cleanup.policy").map_or("delete", String::as_str)) {
+            // Retention leaves the cluster's own topics alone, and two of them are compacted in its place.
+            (GROUP_METADATA_TOPIC | TRANSACTION_STATE_TOPIC, policy) if !policy.is_empty() => "compact",
+            (SHARE_GROUP_STATE_TOPIC | MIRROR_STATE_TOPIC | "_schemas", policy) => {
+                &policy.replace("delete", "")
+            }
+            (_, policy) => policy,
+        };
         Self::new(
-            text("cleanup.policy").map_or("delete", String::as_str),
+            policy,
             number("retention.ms", -1),
             number("retention.bytes", -1),
             (
@@ -298,12 +308,10 @@ pub(super) fn outdated_log(world: &World) -> Option<String> {
         let [defaults, own] = stored.map(|resource| configs.get(&resource).cloned().unwrap_or_default());
         let of_broker = dynamic_config::effective(&world.machines[id].config, &defaults, &own).config;
         for (name, partition) in &invariants.partitions {
-            // Brokers overrule the configs that would endanger this topic.
-            if *name.topic != *REMOTE_LOG_METADATA_TOPIC
-                && let Some(log) = partition.log(*id)
-            {
-                let expected =
+            if let Some(log) = partition.log(*id) {
+                let mut expected =
                     LogConfig::from_overrides(&of_broker, &configs.topic_overrides(&name.topic)).unwrap();
+                overrule_config(&name.topic, &mut expected);
                 let found = log.config();
                 if *found != expected {
                     return Some(format!("broker {id} has {name} with {found:?}, not {expected:?}"));
