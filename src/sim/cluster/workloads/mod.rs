@@ -11,6 +11,7 @@ mod fetch_sessions;
 mod group_lives;
 pub mod group_members;
 mod group_protocols;
+mod growing_topic;
 pub mod log_dirs;
 pub mod offsets;
 mod operator;
@@ -57,13 +58,14 @@ pub fn choose(setup: &Setup) -> Vec<Box<dyn Workload>> {
     chosen
 }
 
-/// Each run with this choice has changing settings, a topic that is deleted while it is in use, and one that
-/// is protected.
+/// Each run with this choice has changing settings, a topic that is deleted while it is in use, one that is
+/// protected, and one that grows under a group.
 pub fn choose_with_administrator(_: &Setup) -> Vec<Box<dyn Workload>> {
     vec![
         Box::new(changing_topic::ChangingTopic),
         Box::new(recreated_topic::RecreatedTopic),
         Box::new(protected_topic::ProtectedTopic),
+        Box::new(growing_topic::GrowingTopic),
     ]
 }
 
