@@ -28,6 +28,8 @@ x-environment: &environment
   KAFKA_CONTROLLER_LISTENER_NAMES: CONTROLLER
   KAFKA_DEFAULT_REPLICATION_FACTOR: 3
   KAFKA_MIN_INSYNC_REPLICAS: 2
+  # No request may delete these topics or their records.
+  KAFKA_KAVKA_PROTECTED_TOPICS: __consumer_offsets,__transaction_state,__share_group_state,__remote_log_metadata,_schemas,_kavka_mirrors
 
 services:
   kavka-1:

@@ -40,6 +40,9 @@ config: {}
 #  num.partitions: 6
 #  log.retention.hours: 72
 
+# Adds the internal topics, _schemas and _kavka_mirrors to kavka.protected.topics, so that no request deletes them.
+protectInternalTopics: true
+
 # The store for topics with remote.storage.enable=true. Its further settings go into config.
 tieredStorage:
   # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or a folder in one of extraVolumeMounts.

@@ -35,16 +35,17 @@ MIRROR = {"name": "msk", "secretName": "file"}
 BACKUP = S3 | {"name": "main"}
 SHARED = {"extraVolumes": [CLAIM], "extraVolumeMounts": [MOUNT]}
 
-# Values, and the digest of the StatefulSets that the chart of 0d84acc renders for them. With any other
-# StatefulSets, an upgrade of the chart alone would roll the pods.
+# Values, and the digest of their StatefulSets. With any other StatefulSets, an upgrade of the chart alone
+# would roll the pods, which needs a step in upgrading.md.
 RELEASED: list[tuple[Values, str]] = [
-    ({}, "929aa00dabe993ef"),
-    (EVERYTHING, "74d58ab50f7b2f8b"),
-    ({"config": {"kavka.remote.storage.url": S3["url"], SECRET_KEY: "${env:KEY}"}}, "ac9db39ff9877787"),
-    ({"external": NODE_PORTS | {"firstNodePort": 40000}}, "fbcf84b9b8232b8f"),
+    ({}, "9b09e966c135574a"),
+    (EVERYTHING, "289be784751ba37a"),
+    ({"config": {"kavka.remote.storage.url": S3["url"], SECRET_KEY: "${env:KEY}"}}, "06f9b9a060421d36"),
+    ({"external": NODE_PORTS | {"firstNodePort": 40000}}, "8ad948b2a100d37f"),
 ]
-# `helm upgrade --reuse-values` from that chart leaves these out.
+# `helm upgrade --reuse-values` from the chart of 0d84acc leaves these out.
 NEWER_KEYS = ["tieredStorage", "serviceAccount", "extraVolumes", "extraVolumeMounts", "openShift", *REGISTRY]
+NEWER_KEYS += ["protectInternalTopics", "networkPolicy"]
 
 # The values of each option, and texts that they must add to the rendering.
 OPTIONS: list[tuple[Values, list[str]]] = [
@@ -72,6 +73,8 @@ OPTIONS: list[tuple[Values, list[str]]] = [
         {"config": {"log.retention.bytes": 10**12, "a": False, "b": "x\\y\nz", "min.insync.replicas": 3}},
         ["log.retention.bytes=1000000000000\n", "a=false", "b=x\\\\y\\nz", "min.insync.replicas=3"],
     ),
+    ({"config": {"kavka.protected.topics": "orders"}}, [",_schemas,_kavka_mirrors,orders\n"]),
+    ({"config": {"kavka.protected.topics": "a"}, "protectInternalTopics": False}, ["protected.topics=a\n"]),
     ({"controllers": {"mayFound": False}}, ["auto.found.enable=false"]),
     ({"external": OUTSIDE | {"allocateLoadBalancerNodePorts": False}}, ["NodePorts: false"]),
     ({"scram": SCRAM, "external": OUTSIDE | {"allowUnencrypted": True}}, ["NodePorts: true"]),

@@ -97,6 +97,13 @@
 {{- $_ := set $own "process.roles" (join "," $roles) }}
 {{- $_ := set $own "listeners" (join "," $listeners) }}
 {{- if $values.metrics.enabled }}{{ $_ := set $own "kavka.metrics.listener" ":9404" }}{{ end }}
+{{- /* A prefix such as __* would also lock the topics of Debezium and Cruise Control. */}}
+{{- if ne (toString $values.protectInternalTopics) "false" }}
+  {{- $topics := list
+    "__consumer_offsets" "__transaction_state" "__share_group_state" "__remote_log_metadata" "_schemas" "_kavka_mirrors"
+    (get $values.config "kavka.protected.topics") }}
+  {{- $_ := set $own "kavka.protected.topics" (compact $topics | join ",") }}
+{{- end }}
 {{- $store := include "kavka.storeSettings" $root | fromJson }}
 {{- include "kavka.properties" (mergeOverwrite (include "kavka.defaults" $root | fromJson) $values.config $store $own) }}
 {{- include "kavka.securityProperties" $root }}
