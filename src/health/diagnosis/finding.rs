@@ -105,6 +105,7 @@ pub(super) enum Kind {
     DiskNearlyFull,
     CertificateExpires,
     InternalTopicUnderprotected,
+    OneReplica,
     ProtectionNotEnforced,
     MinIsrAboveReplicas,
     StreamsGroupUnready,

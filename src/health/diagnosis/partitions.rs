@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
-use super::wording::{flag, listed, named, partitions_are};
+use super::wording::{flag, listed, name, named, partitions_are};
 use crate::overview::Trouble;
 use kavka_cluster_client::admin::replica_sets::{MIN_ISR, ReplicaSet};
 use kavka_cluster_client::internal_retention::is_guarded;
@@ -13,6 +13,7 @@ use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::TroubleKind;
 use kavka_protocol::internal_topics::{
     GROUP_METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
+    is_internal,
 };
 
 /// A step has a command for at most this many topics or partitions. The next diagnosis has the next ones.
@@ -35,8 +36,42 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         sets_with(Trouble::Offline).map(|sets| offline(case, &sets)),
         sets_with(Trouble::UnderMinIsr).map(|sets| under_min_isr(case, &sets)),
         sets_with(Trouble::UnderReplicated).map(|sets| under_replicated(case, &sets)),
+        one_replica(case),
     ];
     findings.into_iter().flatten().collect()
+}
+
+fn one_replica(case: &Case<'_>) -> Option<Finding> {
+    let brokers = case.overview.brokers.values();
+    let factor = brokers.filter(|broker| broker.takes_replicas()).count().min(3);
+    let topics = case.overview.metadata.known_topics().filter_map(|(name, topic)| {
+        // The topics of the brokers have a finding of their own.
+        let is_of_users = !is_internal(name) && name != REMOTE_LOG_METADATA_TOPIC;
+        (is_of_users && topic.partitions.iter().any(|it| it.replicas.len() == 1)).then_some(name)
+    });
+    let topics = Vec::from_iter(topics);
+    if factor < 2 || topics.is_empty() {
+        return None;
+    }
+    let title = format!(
+        "There is only one replica of the {}.",
+        named("topic", topics.iter().map(|it| name(it)))
+    );
+    let effect = "One lost disk loses acknowledged records, and clients wait while that broker restarts.";
+    let flags = Vec::from_iter(topics.iter().take(COMMANDS_MAX).map(|topic| flag("topic", topic)));
+    let mut finding = Finding::new(Kind::OneReplica, Level::Advice, title, effect).step("Add replicas:");
+    for topic in &flags {
+        let arguments = format!("{topic} --replication-factor {factor} --execute");
+        finding = finding.command(case.command("add-replicas", &arguments));
+    }
+    if factor == 3 {
+        finding = finding.step("Once those are in sync, also require two copies of each record:");
+        for topic in &flags {
+            let change = format!("--alter {topic} --add-config {MIN_ISR}=2");
+            finding = finding.command(case.command("configs", &change));
+        }
+    }
+    Some(finding)
 }
 
 fn awaits_replicas(case: &Case<'_>) -> Option<Finding> {
@@ -178,7 +213,7 @@ fn under_min_isr(case: &Case<'_>, sets: &[&ReplicaSet]) -> Finding {
         }
     }
     let mut finding = finding.step(
-        "If writing matters more than safety, accept fewer copies, and undo that afterwards. \
+        "If writing matters more than safety, accept fewer copies, and set the old value again afterwards. \
          Until then, the loss of these copies loses acknowledged records:",
     );
     for (topic, smallest) in smallest_isrs.into_iter().take(COMMANDS_MAX) {

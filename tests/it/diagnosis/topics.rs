@@ -1,4 +1,5 @@
-//! Logs that have come back shorter, topics that are not compacted, and a min ISR that protects nothing.
+//! Logs that have come back shorter, topics that are not compacted, a min ISR that protects nothing, and
+//! topics with one replica.
 
 use super::Operator;
 use super::reports::Gauges;
@@ -53,4 +54,21 @@ fn settings_that_do_nothing_for_a_topic_are_named() {
     node.configure(&[("log.cleaner.enable", "true")]);
     node.start_again();
     operator.sees_it_go("not_compacted");
+}
+
+#[test]
+fn topic_with_one_replica_is_named_only_in_a_larger_cluster() {
+    let mut cluster = Cluster::with_own_controller(2, &[]);
+    cluster.create_topic("single", &[&[1]], &[]);
+    cluster.create_topic("double", &[&[1, 2]], &[]);
+    let operator = Operator::at(cluster.node(1));
+    let finding = operator.sees("one_replica", "of the topic single.");
+    assert_eq!(finding.json["level"], "advice");
+    operator.follows(&finding, "Add replicas");
+    operator.sees_it_go("one_replica");
+
+    cluster.create_topic("alone", &[&[1]], &[]);
+    operator.sees("one_replica", "of the topic alone.");
+    operator.run("configs", "--alter --broker 2 --add-config 'cordoned.log.dirs=*'");
+    operator.sees_it_go("one_replica");
 }
