@@ -16,7 +16,7 @@ controllers:
   replicas: 3
   # If true, they are not brokers too, and broker sets must hold the partitions.
   dedicated: false
-  # Turn this off after the install. Then no new quorum is founded even if all controllers lose their volumes.
+  # The first install founds the quorum, and no later start founds another. With false, not even the install does.
   mayFound: true
 
 # Further brokers, usually one set for each rack. A set may override storage, resources, nodeSelector,
@@ -81,7 +81,7 @@ scram:
   nodes:
     user: kavka-nodes
     secretName: ""
-  # Each install and upgrade sets the passwords of these users. It deletes no user.
+  # Each install and upgrade sets the passwords of these users, and deletes those that you have removed here.
   users: {}
   #  orders-app:
   #    secretName: orders-app
@@ -90,7 +90,8 @@ scram:
 acls:
   # Principals that may do everything, such as User:admin.
   superUsers: []
-  # Each install and upgrade runs `kavka acls --add` with each of these lists of flags. It removes no ACL.
+  # Each install and upgrade runs `kavka acls --add` with each of these lists of flags, and removes the
+  # ACLs that you have removed here.
   add: []
   #  - [--allow-principal, "User:orders-app", --producer, --consumer, --topic, orders, --group, orders-app]
 

@@ -38,10 +38,10 @@ SHARED = {"extraVolumes": [CLAIM], "extraVolumeMounts": [MOUNT]}
 # Values, and the digest of their StatefulSets. With any other StatefulSets, an upgrade of the chart alone
 # would roll the pods, which needs a step in upgrading.md.
 RELEASED: list[tuple[Values, str]] = [
-    ({}, "9b09e966c135574a"),
-    (EVERYTHING, "289be784751ba37a"),
-    ({"config": {"kavka.remote.storage.url": S3["url"], SECRET_KEY: "${env:KEY}"}}, "06f9b9a060421d36"),
-    ({"external": NODE_PORTS | {"firstNodePort": 40000}}, "8ad948b2a100d37f"),
+    ({}, "f753825b94da0b7e"),
+    (EVERYTHING, "94c8c6a46158c53f"),
+    ({"config": {"kavka.remote.storage.url": S3["url"], SECRET_KEY: "${env:KEY}"}}, "6a9aa545c6ee37c9"),
+    ({"external": NODE_PORTS | {"firstNodePort": 40000}}, "c9d47b28fdbd0685"),
 ]
 # `helm upgrade --reuse-values` from the chart of 0d84acc leaves these out.
 NEWER_KEYS = ["tieredStorage", "serviceAccount", "extraVolumes", "extraVolumeMounts", "openShift", *REGISTRY]
@@ -81,7 +81,7 @@ OPTIONS: list[tuple[Values, list[str]]] = [
     (TLS, ["CONTROLLER:SSL", "ssl.client.auth=required", "super.users=User:CN=kavka\n"]),
     (
         {"scram": SCRAM | {"users": {"app": {"secretName": "app", "secretKey": "word"}}}},
-        ["CONTROLLER:SASL_PLAINTEXT", "StandardAuthorizer", '{key: "word", path: "app"}', "post-install"],
+        ["CONTROLLER:SASL_PLAINTEXT", "StandardAuthorizer", '{key: "word", path: "app"}'],
     ),
     (
         TLS | {"scram": SCRAM, "acls": {"superUsers": ["User:ada"], "add": [["--topic", "$(a)"]]}},
@@ -362,6 +362,21 @@ def _check_network_policy() -> None:
     assert "kind: NetworkPolicy" not in _render({"networkPolicy": {"enabled": False}})
 
 
+def _check_record() -> None:
+    """The record of what was applied is written after the job that compares with the last one."""
+    users = {name: {"secretName": name} for name in ("b", "a")}
+    values = {"scram": SCRAM | {"users": users}, "acls": {"add": [["--topic", "$a"], ["--cluster"]]}}
+    for given, texts in (
+        ({}, ['users: ""', 'acls: ""']),
+        (values, ['users: "a\\nb"', 'acls: "--topic\\n$a\\n;\\n--cluster\\n;"']),
+    ):
+        rendering = _render(given)
+        (record,) = (each for each in rendering.split("\n---\n") if "  cluster-id: " in each)
+        for text in (*texts, _cluster_id(rendering), 'hook-weight: "1"', "hook: post-install,"):
+            assert text in record, text
+        assert {"kavka", "kavka-access"} <= _having("kavka-applied, optional: true", _workloads(given))
+
+
 def _check_warnings() -> None:
     """The chart cannot know a cluster's range of node ports."""
     text = json.dumps({"image": "kavka:test", "external": NODE_PORTS} | HIGH_IDS)
@@ -390,6 +405,7 @@ def check_all() -> None:
     _check_mirrors()
     _check_backups()
     _check_network_policy()
+    _check_record()
     _check_warnings()
     _check_passwords()
 

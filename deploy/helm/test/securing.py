@@ -145,6 +145,13 @@ def tls_and_scram(kubernetes: ControlPlane) -> Iterator[str]:
     after = release.voters()
     assert after[0] != before[0] and after | {0: before[0]} == before, (before, after)
     ledger.verify()
+    yield "remove the user and some ACLs from the values"
+    release.kavka("acls", "--add", "--allow-principal=User:other", "--operation=Read", "--topic=ledger")
+    kept = [["--allow-principal=User:app", "--producer", "--topic=ledger"]]
+    release.deploy(scram=SCRAM | {"users": {}}, acls={"add": kept})
+    acls = release.kavka("acls", "--list")
+    assert acls.count("User:app") == 3 and "User:other" in acls, acls
+    assert "SCRAM" not in release.kavka("configs", "--describe", "--user", "app")
     yield "uninstall"
     release.uninstall()
 

@@ -61,3 +61,8 @@ pod_addresses() {
 release_is_absent() {
   [[ $(LC_ALL=C nc -z -w 1 "$NODES_DOMAIN." 9092 2>&1) == *'Name or service not known'* ]]
 }
+
+# True if an earlier install or upgrade has found this very cluster running.
+was_founded() {
+  [[ -e /mnt/applied/cluster-id && $(</mnt/applied/cluster-id) == "$CLUSTER_ID" ]]
+}

@@ -1,5 +1,6 @@
 #!/bin/bash
 # grant-access.sh [FLAG... ;]...: sets the password of each user in /mnt/users, and adds an ACL for each list of flags.
+# Then it removes the users and ACLs that /mnt/applied has from the last install or upgrade, and that are gone now.
 # shellcheck source-path=SCRIPTDIR source=common.sh
 source /mnt/chart/common.sh
 shopt -s nullglob
@@ -16,12 +17,55 @@ for file in /mnt/users/*; do
   kavka configs --alter --user "${file##*/}" --add-config-file /run/kavka/credential.properties
 done
 
-flags=()
-for flag in "$@"; do
-  if [ "$flag" = ';' ]; then
-    kavka acls --add --force "${flags[@]}"
+# add_acls [FLAG... ;]...: adds the ACLs, and prints a line of flags for each single one, separated by tabs.
+add_acls() {
+  local flags=() flag output line resource
+  local resource_text='resourceType=([A-Z_]+), name=(.*), patternType=([A-Z]+)\)'
+  local entry_text='\(principal=(.*), host=(.*), operation=([A-Z_]+), permissionType=([A-Z]+)\)'
+  local -A flag_of=([TOPIC]=topic [GROUP]=group [TRANSACTIONAL_ID]=transactional-id [USER]=user-principal
+    [DELEGATION_TOKEN]=delegation-token)
+  for flag in "$@"; do
+    if [ "$flag" != ';' ]; then
+      flags+=("$flag")
+      continue
+    fi
+    output=$(kavka acls --add --force "${flags[@]}")
     flags=()
-  else
-    flags+=("$flag")
-  fi
+    while IFS= read -r line; do
+      if [[ $line =~ $resource_text ]]; then
+        resource=--cluster
+        if [ "${BASH_REMATCH[1]}" != CLUSTER ]; then resource="--${flag_of[${BASH_REMATCH[1]}]}=${BASH_REMATCH[2]}"; fi
+        resource+=$'\t'"--resource-pattern-type=${BASH_REMATCH[3]}"
+      fi
+      if [[ $line =~ $entry_text ]]; then
+        printf '%s\t' "$resource" "--${BASH_REMATCH[4],,}-principal=${BASH_REMATCH[1]}" \
+          "--${BASH_REMATCH[4],,}-host=${BASH_REMATCH[2]}"
+        echo "--operation=${BASH_REMATCH[3]//_/}"
+      fi
+    done <<<"$output"
+  done
+}
+
+add_acls "$@" >/tmp/wanted
+echo "The values have $(sort -u /tmp/wanted | wc -l) ACLs."
+if ! was_founded; then exit 0; fi
+
+# Lists of flags overlap, so single ACLs are compared. One that stays is never missing, not even for a moment.
+mapfile -t old_flags </mnt/applied/acls
+if [ "${old_flags[*]}" != "$*" ]; then
+  add_acls "${old_flags[@]}" >/tmp/applied
+  sort -u /tmp/applied | while IFS= read -r line; do
+    if grep -qFx -e "$line" /tmp/wanted; then continue; fi
+    IFS=$'\t' read -r -a flags <<<"$line"
+    echo "Removing the ACL ${flags[*]}"
+    kavka acls --remove --force "${flags[@]}" </dev/null
+  done
+fi
+
+# A user that has moved to scram.nodes stays.
+mapfile -t old_users </mnt/applied/users
+for user in "${old_users[@]}"; do
+  if [[ -e /mnt/users/$user || $user == "${NODES_USER:-}" ]]; then continue; fi
+  credentials=$(kavka configs --describe --user "$user")
+  if [[ $credentials == *SCRAM-SHA-512* ]]; then kavka configs --alter --user "$user" --delete-config SCRAM-SHA-512; fi
 done

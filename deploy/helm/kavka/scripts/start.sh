@@ -20,9 +20,24 @@ if [ -n "${EXTERNAL_HOST:-}" ]; then
   advertised+=("EXTERNAL://${EXTERNAL_HOST//'{id}'/$NODE_ID}:${EXTERNAL_PORT:-$((FIRST_NODE_PORT + NODE_ID))}")
 fi
 
+# If all controllers have lost their volumes, an empty cluster must not pass for the old one.
+print_shared() {
+  if [[ $roles != *controller* ]] || ! was_founded; then
+    cat "$shared"
+    return
+  fi
+  if [ ! -e /var/lib/kafka/data/meta.properties ]; then
+    echo "This volume is new, but the cluster $CLUSTER_ID is not, so this controller founds no quorum. For a new," \
+      "empty cluster, delete the ConfigMap ${BOOTSTRAP_HOST%%.*}-applied, and then all volumes and pods." >&2
+  fi
+  sed 's/^\(kavka\.quorum\.auto\.found\.enable\)=.*/\1=false/' "$shared"
+  # A single controller founds its quorum by formatting.
+  if [ "$(grep -c ' controller$' /mnt/chart/nodes)" = 1 ]; then printf '\nkavka.auto.format.enable=false'; fi
+}
+
 # `kavka health` reads this file too.
 {
-  cat "$shared"
+  print_shared
   echo
   echo "node.id=$NODE_ID"
   (IFS=, && echo "advertised.listeners=${advertised[*]}")

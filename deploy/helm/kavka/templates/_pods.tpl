@@ -116,6 +116,11 @@ securityContext: {{ include "kavka.securityContext" (list . .Values.securityCont
 {{- end }}
 {{- end }}
 
+{{/* The volume with what the last install or upgrade has applied. It is empty during the first install. */}}
+{{- define "kavka.appliedVolume" -}}
+- {name: applied, configMap: {name: {{ include "kavka.name" . }}-applied, optional: true}}
+{{- end }}
+
 {{/* A line of `ID HOST ROLES` for each node. */}}
 {{- define "kavka.nodeList" -}}
 {{- range include "kavka.nodes" . | fromJsonArray -}}
@@ -188,11 +193,13 @@ spec:
           volumeMounts:
             {{- include "kavka.mounts" $root | nindent 12 }}
             {{- with and .isCheck (include "kavka.requiredMounts" $root) }}{{ trim . | nindent 12 }}{{ end }}
+            - {name: applied, mountPath: /mnt/applied, readOnly: true}
             {{- if .users }}
             - {name: users, mountPath: /mnt/users, readOnly: true}
             {{- end }}
       volumes:
         {{- include "kavka.volumes" (list $root (not (empty .isCheck))) | nindent 8 }}
+        {{- include "kavka.appliedVolume" $root | nindent 8 }}
         {{- with and .isCheck ($root.Values.tieredStorage).secretName }}
         - {name: tiered-storage, secret: {secretName: {{ quote . }}, optional: true}}
         {{- end }}

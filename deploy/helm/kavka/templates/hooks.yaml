@@ -18,10 +18,25 @@
 {{- $arguments = concat (list $nodes "" "" "true") $properties }}
 {{ include "kavka.job" (merge (dict "name" "check-back" "hooks" "pre-rollback" "arguments" $arguments) $check) }}
 
-{{- if or .Values.scram.users .Values.acls.add }}
+{{- $after := "post-install,post-upgrade,post-rollback" }}
 {{- $flags := list }}
 {{- range .Values.acls.add }}{{ $flags = concat $flags . (list ";") }}{{ end }}
 ---
-{{ include "kavka.job" (dict "root" . "name" "access" "hooks" "post-install,post-upgrade"
+{{ include "kavka.job" (dict "root" . "name" "access" "hooks" $after
   "script" "scripts/grant-access.sh" "arguments" $flags "users" .Values.scram.users) }}
-{{- end }}
+---
+# This is written once that job has found the quorum and succeeded. It outlives the release, as the volumes do.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "kavka.name" . }}-applied
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- include "kavka.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: {{ $after }}
+    helm.sh/hook-weight: "1"
+    helm.sh/hook-delete-policy: before-hook-creation
+data:
+  cluster-id: {{ include "kavka.clusterId" . | quote }}
+  users: {{ keys .Values.scram.users | sortAlpha | join "\n" | toJson }}
+  acls: {{ join "\n" $flags | toJson }}

@@ -38,6 +38,20 @@
 {{- if and (eq (int $values.controllers.replicas) 1) (not $values.controllers.mayFound) }}
   {{- fail "controllers.mayFound=false needs at least 3 controllers, because a single one has no quorum to join." }}
 {{- end }}
+{{- /* Such an install would wait in vain, because scripts/start.sh founds no cluster twice. */}}
+{{- $applied := printf "%s-applied" (include "kavka.name" .) }}
+{{- $foundedId := dig "data" "cluster-id" "" (lookup "v1" "ConfigMap" .Release.Namespace $applied) }}
+{{- if and .Release.IsInstall (eq $foundedId (include "kavka.clusterId" .)) }}
+  {{- $hasVolume := false }}
+  {{- range include "kavka.nodes" . | fromJsonArray }}
+    {{- if and .isController (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (print "data-" .pod)) }}
+      {{- $hasVolume = true }}
+    {{- end }}
+  {{- end }}
+  {{- if not $hasVolume }}
+    {{- fail (printf "The cluster %s has run here before, but its controllers' volumes are gone. Restore them. For a new, empty cluster, set another clusterId, or run `kubectl -n %s delete configmap %s`." $foundedId .Release.Namespace $applied) }}
+  {{- end }}
+{{- end }}
 {{- if not $brokers }}
   {{- fail "The cluster has no broker. Add one to brokerSets, or turn controllers.dedicated off." }}
 {{- end }}
@@ -137,7 +151,7 @@
 {{- end }}
 {{- $volumes := dict }}
 {{- range $values.extraVolumes }}
-  {{- $own := list "data" "properties" "run" "tmp" "chart" "tls" "external-tls" "nodes-password" "users" "tiered-storage" }}
+  {{- $own := list "data" "properties" "run" "tmp" "chart" "tls" "external-tls" "nodes-password" "users" "tiered-storage" "applied" }}
   {{- if or (has .name $own) (hasKey $volumes .name) }}
     {{- fail (printf "extraVolumes: the name %s is taken." .name) }}
   {{- end }}
@@ -147,7 +161,7 @@
   {{- if not (hasKey $volumes .name) }}
     {{- fail (printf "extraVolumeMounts: extraVolumes has no volume named %s." .name) }}
   {{- end }}
-  {{- $own := "var/lib/kafka/data|run/kavka|mnt/(chart|shared/config|tls|external-tls|nodes-password|users|required)" }}
+  {{- $own := "var/lib/kafka/data|run/kavka|mnt/(chart|shared/config|tls|external-tls|nodes-password|users|required|applied)" }}
   {{- if regexMatch (printf "^/(tmp$|(%s)(/|$))" $own) (clean .mountPath) }}
     {{- fail (printf "extraVolumeMounts: the chart uses %s itself." .mountPath) }}
   {{- end }}

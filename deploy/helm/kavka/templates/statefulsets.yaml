@@ -128,9 +128,11 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/kafka/data}
             - {name: properties, mountPath: /mnt/shared/config}
+            - {name: applied, mountPath: /mnt/applied, readOnly: true}
             {{- include "kavka.mounts" $ | nindent 12 }}
       volumes:
         - {name: properties, emptyDir: {medium: Memory}}
+        {{- include "kavka.appliedVolume" $ | nindent 8 }}
         {{- include "kavka.volumes" (list $ false) | nindent 8 }}
   volumeClaimTemplates:
     - apiVersion: v1
