@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
 
-use super::{Manner, ToolError, escapes};
+use super::{Manner, ToolError, ToolResult, escapes};
 
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -17,6 +17,7 @@ pub struct Output {
     /// The buffer of stdout. Only records wait in it, because text is flushed at once.
     records: RefCell<Vec<u8>>,
     write_error: RefCell<Option<io::Error>>,
+    manner: Manner,
     is_json: bool,
     /// True if control characters in text are escaped, so that a name from the cluster cannot steer a
     /// terminal.
@@ -31,6 +32,7 @@ impl Output {
         Self {
             records: RefCell::default(),
             write_error: RefCell::default(),
+            manner,
             is_json: false,
             // When called as `kafka-*.sh`, text for a pipe or a file stays unescaped, as with Kafka's tool.
             escapes: manner == Manner::Kavka || io::stdout().is_terminal(),
@@ -76,7 +78,8 @@ impl Output {
         self.flush();
     }
 
-    /// Prints a failure to stdout, where Kafka's tool has it. With JSON it also makes the exit code 1.
+    /// Prints a failure to stdout, where Kafka's tool has it, and makes the exit code 1. Only text under the
+    /// name of Kafka's script keeps the code with which the tool ends.
     pub fn problem(&self, text: &str) {
         self.has_failed.set(true);
         self.line(text);
@@ -121,6 +124,16 @@ impl Output {
         self.note(&format!("Warning: {text}"));
     }
 
+    /// For input that a change would pass over, so that it would not be the change that was meant. A command
+    /// of `kavka` fails. Under the name of Kafka's script this only warns, because Kafka's tool goes on.
+    pub fn object(&self, text: &str) -> ToolResult {
+        if self.manner == Manner::Kavka {
+            fail!("{text} Nothing was changed.");
+        }
+        self.warn(text);
+        Ok(())
+    }
+
     /// Prints records that the user has asked for, unchanged. They may wait until [`Self::flush`].
     pub fn raw(&self, bytes: &[u8]) {
         let mut records = self.records.borrow_mut();
@@ -151,7 +164,8 @@ impl Output {
         if let Some(error) = &lost {
             note(&format!("Cannot write to stdout: {error}"));
         }
-        let has_failed = lost.is_some() || (self.is_json && self.has_failed.get());
+        let counts_problems = self.is_json || self.manner == Manner::Kavka;
+        let has_failed = lost.is_some() || (counts_problems && self.has_failed.get());
         if has_failed { code.max(1) } else { code }
     }
 }

@@ -4,9 +4,22 @@ use clap::{Arg, Command};
 
 use super::ToolResult;
 
-/// Flags that limit what a tool changes. After `--` they are refused, because a tool that ignored one would
-/// change more than it was asked to.
+/// Flags that limit what a tool changes. They are refused after `--` or without their dashes, because a tool
+/// that ignored one would change more than it was asked to.
 const RESTRAINING_FLAGS: [&str; 3] = ["dry-run", "node-id", "process-role"];
+/// With one of these flags, a tool in the syntax `Jopt` changes the cluster.
+const CHANGING_FLAGS: [&str; 10] = [
+    "add",
+    "alter",
+    "application-id",
+    "cancel",
+    "create",
+    "delete",
+    "delete-offsets",
+    "execute",
+    "offset-json-file",
+    "remove",
+];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Syntax {
@@ -32,10 +45,13 @@ impl Syntax {
 pub(super) struct Normalized {
     pub(super) words: Vec<String>,
     pub(super) warnings: Vec<String>,
+    /// A sentence for each word or run of words that was left out.
+    pub(super) strays: Vec<String>,
+    pub(super) asks_for_change: bool,
 }
 
 /// Writes each flag as `--name` or `--name=value`, under today's name. For example, `-broker-list a:1 x` in
-/// the syntax `Jopt` becomes `--bootstrap-server=a:1`, with warnings about the old spelling and the stray
+/// the syntax `Jopt` becomes `--bootstrap-server=a:1`, with a warning about the old spelling, and one stray
 /// word.
 pub(super) fn normalize(
     syntax: Syntax,
@@ -47,7 +63,13 @@ pub(super) fn normalize(
     let mut words = words.into_iter().peekable();
     while let Some(word) = words.next() {
         if syntax == Syntax::Jopt && word == "--" {
-            normalized.warnings.extend(ignore_rest(words)?);
+            let rest = Vec::from_iter(words);
+            rest.iter().try_for_each(|word| refuse_restraining_flag(word))?;
+            if !rest.is_empty() {
+                normalized
+                    .strays
+                    .push("The words after `--` belong to no flag.".to_owned());
+            }
             break;
         }
         // `-h` is left to clap in each syntax.
@@ -58,11 +80,13 @@ pub(super) fn normalize(
         };
         let Some(long) = without_dashes.filter(|text| !text.is_empty()) else {
             // The word is no long flag. Jopt ignores it, and in the other syntaxes clap decides.
-            match follows_jopt {
-                true => normalized
-                    .warnings
-                    .push(stray_word_warning(&word, typed_names.last())),
-                false => normalized.words.push(word),
+            if !follows_jopt {
+                normalized.words.push(word);
+            } else if !word.is_empty() {
+                refuse_restraining_flag(&word)?;
+                normalized
+                    .strays
+                    .push(about_stray_word(&word, typed_names.last()));
             }
             continue;
         };
@@ -87,6 +111,7 @@ pub(super) fn normalize(
             };
         }
         typed_names.push(typed.to_owned());
+        normalized.asks_for_change |= CHANGING_FLAGS.contains(&name);
         normalized.words.push(match value {
             Some(value) => format!("--{name}={value}"),
             None => format!("--{name}"),
@@ -96,11 +121,11 @@ pub(super) fn normalize(
     Ok(normalized)
 }
 
-fn stray_word_warning(word: &str, last_flag: Option<&String>) -> String {
+fn about_stray_word(word: &str, last_flag: Option<&String>) -> String {
     match last_flag {
         // After a flag, the word may be a piece of an unquoted password, so it is not repeated.
-        Some(name) => format!("Warning: a word after --{name} belongs to no flag and is ignored."),
-        None => format!("Warning: `{word}` belongs to no flag and is ignored."),
+        Some(name) => format!("A word after --{name} belongs to no flag."),
+        None => format!("`{word}` belongs to no flag."),
     }
 }
 
@@ -120,18 +145,14 @@ fn check_old_spellings(
     Ok(())
 }
 
-/// Returns the warning about the words that follow `--`, if there are any. Fails for a restraining flag.
-fn ignore_rest(words: impl Iterator<Item = String>) -> ToolResult<Option<String>> {
-    let mut warning = None;
-    for word in words {
-        let flag = word.split('=').next().filter(|flag| flag.starts_with('-'));
-        let name = flag.unwrap_or_default().trim_start_matches('-');
-        if RESTRAINING_FLAGS.contains(&name) {
-            misuse!("--{name} would be ignored, because it follows `--`. Nothing was done.");
-        }
-        warning = Some("Warning: all that follows `--` is ignored.");
+/// `word` is about to be left out. A word processor may have turned its dashes into another character.
+fn refuse_restraining_flag(word: &str) -> ToolResult {
+    let flag = word.split('=').next().unwrap_or_default();
+    let name = flag.trim_start_matches(|letter: char| !letter.is_alphanumeric());
+    if RESTRAINING_FLAGS.contains(&name) {
+        misuse!("--{name} would be ignored, because it follows `--` or lacks its dashes. Nothing was done.");
     }
-    Ok(warning.map(str::to_owned))
+    Ok(())
 }
 
 enum Value {
@@ -188,6 +209,18 @@ mod syntax_test {
             ("--time -- --list", "--time=-- --list"),
         ] {
             assert_eq!(normalized(line).unwrap().words.join(" "), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn restraining_flag_is_never_ignored() {
+        for line in [
+            "--list -- --dry-run",
+            "--list dry-run",
+            "--list \u{2013}dry-run",
+            "node-id=1",
+        ] {
+            assert!(normalized(line).is_err(), "{line}");
         }
     }
 

@@ -188,8 +188,14 @@ impl Tool {
             Err(error) if is_kavka_without_flags => misuse!("{error}"),
             Err(error) => return Err(self.print_help_or_mistake(manner, &error, out)),
         };
-        // The warnings are printed only for a command line that is accepted. If it has an unknown flag, they
-        // would call that flag's value a stray word.
+        // These are printed only for a command line that is accepted. If it has an unknown flag, they would
+        // call that flag's value a stray word.
+        for stray in &normalized.strays {
+            match normalized.asks_for_change {
+                true => out.object(stray)?,
+                false => out.warn(stray),
+            }
+        }
         for warning in &normalized.warnings {
             out.note(warning);
         }

@@ -3,8 +3,9 @@
 //! Each folder holds the tools for one subject, and lists them in its `TOOLS`. What they share with other
 //! commands is in `src/shell/`.
 //!
-//! A stock tool prints to stdout what Apache Kafka 4.4's prints, and exits with its code, because scripts
-//! read both. `compat-tests/stock-tools` compares them.
+//! A stock tool prints to stdout what Apache Kafka 4.4's prints. Under the name of Kafka's script it also
+//! exits with that tool's code, because scripts read both. `compat-tests/stock-tools` compares them. As a
+//! command of `kavka` it exits with 1 after any failure. It never deletes more than was named.
 //!
 //! A tool computes a value and then prints it, unless it reports progress. The order of Java's hash tables
 //! and the names of its exceptions belong where the value is printed. Where that order decides more, such as

@@ -64,7 +64,7 @@ fn print_as_broker_tool(call: &Call, mut answers: Vec<Answer>) {
     });
 }
 
-/// A node that has not answered gets a line with `error_text`, and the exit code stays 0.
+/// A node that has not answered gets a line with `error_text`.
 pub(super) fn print(call: &Call, answers: Vec<Answer>, error_text: fn(&ClusterError) -> String) {
     let mut documents = Vec::new();
     for (node, answer) in answers {

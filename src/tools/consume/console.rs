@@ -196,7 +196,7 @@ impl<'a> Console<'a> {
         self.end(ending)
     }
 
-    /// Reports the ending on stderr, and turns it into the exit code. Kafka's tools exit with 0 after a
+    /// Reports the ending on stderr, and turns it into the exit code. Kafka's scripts exit with 0 after a
     /// timeout, and after any error of their consumer.
     fn end(&self, ending: Ending) -> ToolResult {
         let call = self.call;
@@ -213,7 +213,7 @@ impl<'a> Console<'a> {
                 unfinished
             }
             Ending::Idle => {
-                problem(&format!(
+                self.report_tolerated(&format!(
                     "No record came for {} ms.",
                     self.idle_timeout.as_millis()
                 ));
@@ -246,6 +246,14 @@ impl<'a> Console<'a> {
         match exit_code {
             0 => Ok(()),
             code => Err(ToolError::Exit(code)),
+        }
+    }
+
+    /// For what a flag has allowed, such as the end by `--timeout-ms`. It fails only an export as JSON.
+    fn report_tolerated(&self, text: &str) {
+        match self.call.out.is_json() {
+            true => self.call.out.problem_on_stderr(text),
+            false => self.call.out.note(text),
         }
     }
 
@@ -331,7 +339,7 @@ impl<'a> Console<'a> {
             record.offset, record.partition
         );
         if self.rejects_on_error {
-            self.call.out.problem_on_stderr(&reason);
+            self.report_tolerated(&reason);
             return Verdict::Reject;
         }
         *failure = Some(reason);

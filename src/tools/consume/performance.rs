@@ -151,7 +151,8 @@ async fn run(call: &Call) -> ToolResult {
     )
     .await?;
     if let Err(error) = committed {
-        call.out.note(&format!("The offsets were not committed: {error}"));
+        call.out
+            .problem_on_stderr(&format!("The offsets were not committed: {error}"));
     }
     measured
 }
@@ -219,12 +220,11 @@ impl Measurement<'_> {
         }
         (now.at, now.rebalance_time) = (Instant::now(), self.consumer.rebalance_time());
         if now.records < self.wanted_records {
-            say!(
-                self.call,
+            self.call.out.problem(&format!(
                 "WARNING: Exiting before consuming the expected number of records: timeout ({} ms) exceeded. \
                  You can use the --timeout option to increase the timeout.",
                 self.timeout_ms
-            );
+            ));
         }
         if self.reporting_interval.is_none() {
             let [from, to] = [start_time, Zoned::now()].map(|time| self.date_format.format(&time));

@@ -27,7 +27,8 @@ type DeletionResults = Vec<(TopicPartition, ClusterResult<()>)>;
 pub(super) async fn delete_committed(session: &Session<'_>) -> Outcome {
     let group = session.only_group()?;
     let mut failed_lookups = DeletionResults::new();
-    let partitions = if session.call.flags.has_if_declared("all-input-topics") {
+    let partitions = if session.call.flags.has_if_declared("all-input-topics") && !session.has("input-topic")
+    {
         input_partitions(session, group)
             .await
             .map_err(failed_at(Stage::DescribeForChange))?
@@ -179,7 +180,7 @@ fn status_column(width: usize) -> Column {
 /// Prints the rows as a table, or as JSON if that was asked for.
 fn print(session: &Session<'_>, columns: &[Column], rows: Vec<Value>) {
     session.print_table(columns, &rows);
-    if session.call.out.is_json() && rows.iter().any(|row| !row["error"].is_null()) {
+    if rows.iter().any(|row| !row["error"].is_null()) {
         session
             .call
             .out

@@ -79,14 +79,20 @@ pub(super) struct Session<'a> {
 }
 
 /// Runs `work`, which returns the exit code, and reports its failure as Kafka's tool does. After a failure
-/// that is printed to stdout, only the tool for streams groups exits with 1.
+/// that is printed to stdout, only Kafka's script for streams groups exits with 1.
 pub(super) async fn run_session(
     call: &Call,
     kind: Kind,
     work: impl AsyncFnOnce(&Session<'_>) -> Outcome<u8>,
 ) -> ToolResult {
-    for warning in syntax::ignored_flags(&call.flags, kind) {
-        call.out.warn(&warning);
+    let is_change = ["execute", "delete", "delete-offsets"]
+        .iter()
+        .any(|flag| call.flags.has(flag));
+    for ignored in syntax::ignored_flags(&call.flags) {
+        match is_change {
+            true => call.out.object(&ignored)?,
+            false => call.out.warn(&ignored),
+        }
     }
     let outcome = match call.cluster() {
         Ok(cluster) => match Session::new(call, &cluster, kind) {

@@ -132,8 +132,7 @@ pub(super) fn check(flags: &Flags, kind: Kind) -> ToolResult {
 }
 
 /// Names the flags that Kafka's tools accept and then pass over.
-pub(super) fn ignored_flags(flags: &Flags, kind: Kind) -> Vec<String> {
-    let (topic, all_topics) = kind.topic_flags();
+pub(super) fn ignored_flags(flags: &Flags) -> Vec<String> {
     let is_reset = flags.has("reset-offsets");
     let mut warnings = Vec::new();
     let reset_flags = target::FLAGS.into_iter().chain(["export"]);
@@ -142,12 +141,6 @@ pub(super) fn ignored_flags(flags: &Flags, kind: Kind) -> Vec<String> {
             warnings.push(format!("--{flag} is ignored without --reset-offsets."));
         } else if target::ABSOLUTE_FLAGS.contains(&flag) && flags.texts(flag).len() > 1 {
             warnings.push(format!("Only the first --{flag} is used."));
-        }
-    }
-    if is_reset && flags.has(topic) {
-        let wider = ["from-file", all_topics].into_iter().find(|flag| flags.has(flag));
-        if let Some(flag) = wider {
-            warnings.push(format!("--{topic} does not narrow the reset of --{flag}."));
         }
     }
     warnings

@@ -154,9 +154,12 @@ pub(super) fn warn_of_other_groups(call: &Call, target: &Target, chosen: &[Strin
     if others.len() > NAMED_GROUPS_MAX {
         names = format!("{names} and {} more", others.len() - NAMED_GROUPS_MAX);
     }
-    call.out.warn(&format!(
-        "The file's offsets for these groups are not used: {names}. {advice}"
-    ));
+    let text = format!("The file's offsets for these groups are not used: {names}. {advice}");
+    // Whoever asks for all groups wants the whole file.
+    match call.flags.has_if_declared("all-groups") {
+        true => call.out.problem_on_stderr(&text),
+        false => call.out.warn(&text),
+    }
 }
 
 /// What Kafka's tools say of a text that is no time. They add a `Z` to a time without a zone, so

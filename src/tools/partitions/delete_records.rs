@@ -49,8 +49,7 @@ async fn run(call: &Call) -> ToolResult {
     let mut topics = Vec::from_iter(offsets.keys().map(|it| &*it.topic));
     topics.dedup();
     deletion::warn_of_internal_topics(call, &topics);
-    // If the whole request fails, as after a failed login, Kafka's tool prints that error for each partition
-    // and exits with 0. So does this one.
+    // If the whole request fails, as after a failed login, Kafka's tool prints that error for each partition.
     let results = match cluster.delete_records(&offsets).await {
         Ok(results) => results,
         Err(error @ ClusterError::Invalid(_)) => return Err(error.into()),

@@ -26,13 +26,12 @@ impl JsonFile {
     pub(super) fn read(path: &str, out: &Output) -> ToolResult<Self> {
         let text = read_text(path)?;
         let (file, rest) = Self::parse(path, &text)?;
-        // Kafka's tools read only the first document. People's files may have more text behind it, so that
-        // gets only a warning.
+        // Kafka's tools read only the first document, so a second list of partitions would be passed over.
         if let Some(line) = rest.lines().map(str::trim).find(|line| !line.is_empty()) {
-            out.note(&format!(
-                "Warning: {path} continues after its JSON with `{}`. That is ignored.",
+            out.object(&format!(
+                "{path} continues after its JSON with `{}`.",
                 shortened(line)
-            ));
+            ))?;
         }
         Ok(file)
     }
