@@ -293,8 +293,10 @@ fn plan(
                 remarks.push(Remark::NotInFile);
                 return Ok(None);
             };
+            let is_chosen = narrowing(session, request)?;
             listed
                 .iter()
+                .filter(|(partition, _)| is_chosen(partition))
                 .map(|(partition, offset)| (partition.clone(), Some(*offset)))
                 .collect()
         }
@@ -361,6 +363,18 @@ fn missed_partitions(session: &Session<'_>, request: &Request, group: &Group) ->
     missed
 }
 
+/// Beside a file or the flag for all topics, `--topic` limits the reset. Kafka's tools ignore it there.
+fn narrowing<'a>(
+    session: &Session<'_>,
+    request: &'a Request,
+) -> Outcome<impl Fn(&TopicPartition) -> bool + use<'a>> {
+    let (topic, _) = session.kind.topic_flags();
+    let is_limited = session.has(topic);
+    let named = request.named_partitions.as_ref().map_err(Clone::clone)?;
+    let named: HashSet<&TopicPartition> = named.iter().collect();
+    Ok(move |partition: &TopicPartition| !is_limited || named.contains(partition))
+}
+
 /// The partitions to reset, unless a file lists them. `None` if a streams group has no offset for one of the
 /// named partitions.
 fn scope(
@@ -379,7 +393,8 @@ fn scope(
     let partitions: Vec<TopicPartition> = if session.has(all_topics) {
         let with_repartition_topics = false;
         let positions = group.input_positions(with_repartition_topics)?;
-        positions.into_iter().map(|(partition, _)| partition).collect()
+        let partitions = positions.into_iter().map(|(partition, _)| partition);
+        partitions.filter(narrowing(session, request)?).collect()
     } else {
         request.named_partitions.clone()?
     };
