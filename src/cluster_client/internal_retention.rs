@@ -50,6 +50,11 @@ pub fn deletion_warning(topic: &str) -> Option<String> {
     ))
 }
 
+/// True if the topic holds state of the cluster, and not an application's records.
+pub fn is_needed_by_cluster(topic: &str) -> bool {
+    is_guarded(topic) || topic == REMOTE_LOG_METADATA_TOPIC
+}
+
 pub fn is_guarded(topic: &str) -> bool {
     contents_of(topic).is_some()
 }

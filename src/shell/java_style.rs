@@ -31,10 +31,15 @@ pub fn distinct<T: Clone + Eq + Hash>(mut values: Vec<T>) -> Vec<T> {
     values
 }
 
-/// Reads a pattern for whole names of topics as Kafka's tools do. A comma separates alternatives.
-pub fn topic_pattern(typed: &str) -> ToolResult<Regex> {
+/// The regular expression that Kafka's tools make of a pattern for topics. A comma separates alternatives.
+pub fn as_regex(typed: &str) -> String {
     let pattern = typed.trim().replace(',', "|").replace(' ', "");
-    let pattern = pattern.trim_matches(['"', '\'']);
+    pattern.trim_matches(['"', '\'']).to_owned()
+}
+
+/// Reads a pattern for whole names of topics as Kafka's tools do.
+pub fn topic_pattern(typed: &str) -> ToolResult<Regex> {
+    let pattern = &as_regex(typed);
     // A possessive repetition would run as a greedy one. That matches more names, and the caller may be
     // about to delete those topics.
     if java_pattern::has_possessive_repetition(pattern) {

@@ -212,8 +212,8 @@ fn promotion_names_a_writer_and_the_mirrors_state_does_not_go_without_a_warning(
     let offsets = json!({"partitions": [{"topic": "_kavka_mirrors", "partition": 0, "offset": -1}]});
     std::fs::write(&file, offsets.to_string()).unwrap();
     let truncation = format!("delete-records --offset-json-file {}", file.path().display());
-    for line in [&truncation, "topics --delete --topic _k.*"] {
-        let stderr = run(node.address(), line).stderr;
+    for line in [&truncation, "topics --delete --topic _kavka_mirrors"] {
+        let stderr = tool::run(node.address(), line).stderr;
         assert!(
             stderr.contains("Warning: _kavka_mirrors holds the states of mirrors"),
             "{stderr}"

@@ -166,8 +166,14 @@ def altering(it: Comparison) -> None:
 
 def deleting(it: Comparison) -> None:
     create = [f"topics @B --create --topic tp-new{name}" for name in (".x", "-x", "-xy")]
-    change(it, "topics @B --delete --topic tp-new.x", *create)
-    assert it.link("topics @B --list --topic tp-new.*").text == "tp-new-xy\n"
+    for pattern in ("tp-new[.-]x", "tp-new-x,tp-none", r"'tp-new\.x'"):
+        change(it, f"topics @B --delete --topic {pattern}", *create)
+    for run, left in [(it.java, ["tp-new-xy"]), (it.link, ["tp-new-x", "tp-new-xy"])]:
+        it.prepare(DELETE_NEW, *create)
+        outcome = run("topics @B --delete --topic tp-new.x")
+        it.cluster.wait_for_metadata()
+        assert (outcome.code, outcome.stdout) == (0, b""), outcome
+        assert it.link("topics @B --list --topic tp-new.*").text.split() == left
     it.same("topics @B --delete --topic tp-none", code=1)
     it.same("topics @B --delete --topic tp-none --if-exists")
     it.same("topics @B --delete --topic ''", then="topics @B --list")

@@ -116,7 +116,7 @@ impl Usage {
         let idle = metadata
             .known_topics()
             // The cluster needs its own topics even if no client touches them.
-            .filter(|(name, topic)| internal_retention::deletion_warning(name).is_none() && is_covered(topic))
+            .filter(|(name, topic)| !internal_retention::is_needed_by_cluster(name) && is_covered(topic))
             .map(|(name, _)| match find(&self.topics, name) {
                 Some(used) => used.clone(),
                 None => TopicUse {

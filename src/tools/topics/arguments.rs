@@ -9,9 +9,10 @@ use base64::alphabet::URL_SAFE;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use uuid::Uuid;
 
+use kavka_concepts::topic_name;
 use kavka_config::{ConfigDefinition, LogConfig};
 use kavka_shell::java_style::{
-    DEFAULT_CAPACITY, java_hash, joined, list, sort_as_java_hash_map, sort_by_hash, topic_pattern,
+    DEFAULT_CAPACITY, as_regex, java_hash, joined, list, sort_as_java_hash_map, sort_by_hash, topic_pattern,
 };
 use kavka_shell::{ToolError, ToolResult, fail};
 
@@ -22,6 +23,26 @@ pub(super) fn matching<'a>(pattern: &str, mut names: Vec<&'a str>) -> ToolResult
     let regex = topic_pattern(pattern)?;
     names.retain(|name| regex.is_match(name.as_bytes()));
     Ok(names)
+}
+
+/// Splits the text of `--topic` into its alternatives that are legal names, and a pattern of all others. A
+/// comma or a bar within brackets belongs to a pattern.
+pub(super) fn names_and_pattern(typed: &str) -> (Vec<String>, String) {
+    let (regex, mut depth, mut is_escaped) = (as_regex(typed), 0_usize, false);
+    let alternatives = regex.split(|letter| {
+        let is_plain = !is_escaped;
+        is_escaped = is_plain && letter == '\\';
+        match letter {
+            '(' | '[' if is_plain => depth += 1,
+            ')' | ']' if is_plain => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        is_plain && letter == '|' && depth == 0
+    });
+    // Dots alone are no legal name, but as a pattern they would match each name of that length.
+    let is_name = |text: &String| topic_name::validate(text).is_ok() || text == "." || text == "..";
+    let (names, patterns): (Vec<_>, Vec<_>) = alternatives.map(str::to_owned).partition(is_name);
+    (names, patterns.join("|"))
 }
 
 /// Puts topics into the order of the hash map in which Java's admin client returns them. That order decides
@@ -154,6 +175,21 @@ mod arguments_test {
         assert_eq!(matching("a.b", names.clone()).unwrap(), ["a-b", "a.b"]);
         assert_eq!(matching("'a\\.b, c'", names.clone()).unwrap(), ["a.b", "c"]);
         assert!(matching("", names).unwrap().is_empty());
+    }
+
+    #[test]
+    fn a_legal_name_is_no_pattern() {
+        for (typed, names, pattern) in [
+            ("a.b", &["a.b"][..], ""),
+            ("'a.b, tmp-.*|c'", &["a.b", "c"], "tmp-.*"),
+            ("x(a|b.c|d),e", &["e"], "x(a|b.c|d)"),
+            ("[a,b,c]x|\\(|d", &["d"], "[a|b|c]x|\\("),
+            ("..", &[".."], ""),
+            ("", &[], ""),
+        ] {
+            let split = names_and_pattern(typed);
+            assert!(split.0 == names && split.1 == pattern, "{typed}: {split:?}");
+        }
     }
 
     #[test]

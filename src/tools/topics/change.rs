@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 
 use super::arguments;
-use super::show::existing;
+use super::show::{existing, require_match};
 use crate::activity::deletion;
 use kavka_cluster_client::admin::topics::{ByTopic, NewPartitions, NewTopic};
+use kavka_cluster_client::internal_retention::is_needed_by_cluster;
 use kavka_cluster_client::{Cluster, Metadata};
-use kavka_concepts::topic_name;
 use kavka_protocol::ErrorCode;
-use kavka_shell::java_style::joined;
+use kavka_shell::java_style::{joined, topic_pattern};
 use kavka_shell::{Call, ToolResult, fail, say};
 
 pub(super) async fn create(call: &Call, cluster: &Cluster) -> ToolResult {
@@ -80,26 +80,31 @@ pub(super) async fn delete(call: &Call, cluster: &Cluster) -> ToolResult {
     finish(cluster, cluster.delete_topics(&names).await?).await
 }
 
-/// The topics that the pattern of `--topic` matches. If the pattern looks like a name or a list of names,
-/// this warns of each match that was not named, and of each name without a match.
+/// Of the topics that `--describe` would show, those that `--topic` means. A legal name stands only for
+/// itself, and a pattern leaves out the topics that the cluster needs. Kafka's tool changes them all.
 fn topics_to_change<'a>(call: &Call, metadata: &'a Metadata) -> ToolResult<Vec<&'a str>> {
-    let matched = existing(call, metadata)?;
-    let typed = Vec::from_iter(call.flags.required("topic")?.split([',', '|']).map(str::trim));
-    if typed.iter().any(|name| topic_name::validate(name).is_err()) {
-        return Ok(matched);
-    }
-    let further = joined(matched.iter().filter(|name| !typed.contains(name)), ", ");
-    if !further.is_empty() {
-        call.out.warn(&format!(
-            "--topic is a regular expression, in which a dot matches any character. So the change also \
-             reaches {further}. Write \\. for a dot."
+    let (names, pattern) = arguments::names_and_pattern(call.flags.required("topic")?);
+    let (mut topics, pattern) = (existing(call, metadata)?, topic_pattern(&pattern)?);
+    let is_named = |topic: &str| names.iter().any(|name| name == topic);
+    topics.retain(|topic| is_named(topic) || pattern.is_match(topic.as_bytes()));
+    require_match(call, &topics)?;
+    let needed = topics.extract_if(.., |topic| is_needed_by_cluster(topic) && !is_named(topic));
+    let needed = joined(needed, ", ");
+    if !needed.is_empty() {
+        call.out.note(&format!(
+            "A pattern leaves out the cluster's own topics: {needed}."
         ));
     }
-    let missing = joined(typed.iter().filter(|name| !matched.contains(name)), ", ");
-    if !missing.is_empty() && !call.flags.has("if-exists") {
-        call.out.warn(&format!("There is no topic named {missing}."));
+    if !call.flags.has("if-exists") {
+        let missing = joined(names.iter().filter(|name| !topics.contains(&name.as_str())), ", ");
+        if !missing.is_empty() {
+            call.out
+                .problem_on_stderr(&format!("There is no topic named {missing}."));
+        } else if topics.is_empty() {
+            call.out.problem_on_stderr("No topic was changed.");
+        }
     }
-    Ok(matched)
+    Ok(topics)
 }
 
 fn assignment(call: &Call) -> ToolResult<Vec<Vec<i32>>> {

@@ -79,7 +79,8 @@ fn flags(command: Command) -> Command {
         value(
             "topic",
             "PATTERN",
-            "A name for --create. Otherwise a regular expression, in which a dot matches any character.",
+            "A name, or except for --create a regular expression. For --alter and --delete, a legal name \
+             means only that topic.",
         ),
         value("topic-id", "ID", "Describes the topic with this id."),
         switch("exclude-internal", "Leaves out Kafka's own topics."),

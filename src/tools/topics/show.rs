@@ -73,11 +73,16 @@ fn is_excluded(call: &Call, name: &str) -> bool {
 /// Like [`chosen`], but without `--if-exists` a pattern must match something.
 pub(super) fn existing<'a>(call: &Call, metadata: &'a Metadata) -> ToolResult<Vec<&'a str>> {
     let names = chosen(call, metadata)?;
+    require_match(call, &names)?;
+    Ok(names)
+}
+
+pub(super) fn require_match(call: &Call, names: &[&str]) -> ToolResult {
     let pattern = call.flags.text("topic")?.unwrap_or_default();
     if names.is_empty() && !pattern.is_empty() && !call.flags.has("if-exists") {
         fail!("Topic '{pattern}' does not exist as expected");
     }
-    Ok(names)
+    Ok(())
 }
 
 pub(super) async fn describe(call: &Call, cluster: &Cluster) -> ToolResult {
