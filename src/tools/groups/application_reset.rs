@@ -6,7 +6,6 @@
 //! topics* are the application's own, whereas `is_internal` in metadata marks the topics of the brokers.
 
 use std::collections::{BTreeMap, HashSet};
-use std::time::Duration;
 
 use clap::Command;
 use serde_json::json;
@@ -46,8 +45,6 @@ pub(super) const TOOL: Tool = Tool {
 
 /// Without `--bootstrap-server`, Kafka's tool uses this address, even if `--command-config` has another.
 const STOCK_ADDRESS: &str = "localhost:9092";
-/// The other groups are listed only for a warning, so the reset does not wait long for them.
-const GROUPS_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn flags(command: Command) -> Command {
     let flags = [
@@ -65,7 +62,7 @@ fn flags(command: Command) -> Command {
         value(
             "internal-topics",
             "TOPIC,...",
-            "Deletes only these of the internal topics.",
+            "Deletes just these internal topics, even if they look like those of another application.",
         ),
         switch(
             "force",
@@ -145,6 +142,7 @@ async fn run(call: &Call) -> ToolResult {
     };
     reset.refuse_or_remove_members().await?;
     let metadata = reset.cluster.metadata(None).await?;
+    let inferred = reset.infer_internal_topics(&metadata).await?;
     if reset.is_dry_run {
         say!(
             call,
@@ -152,7 +150,7 @@ async fn run(call: &Call) -> ToolResult {
         );
     }
     let (offsets, has_found_all) = reset.move_offsets(&metadata).await?;
-    let internal_topics = reset.delete_internal_topics(&metadata).await?;
+    let internal_topics = reset.delete_internal_topics(inferred).await?;
     if call.out.is_json() {
         let offsets = offsets
             .iter()
@@ -431,31 +429,30 @@ impl Reset<'_> {
     }
 
     /// Internal topics are known only by the application's id at the start of their names, so those of an
-    /// application `count-2` also look like those of `count`. This warns if a group with such an id exists.
-    async fn warn_of_other_applications(&self, topics: &[&str]) {
-        if topics.is_empty() {
-            return;
-        }
-        let hasty = self.cluster.with_timeouts(GROUPS_TIMEOUT, GROUPS_TIMEOUT);
-        let (groups, _) = hasty.list_reachable_groups().await.unwrap_or_default();
-        let others = groups.iter().map(|group| &group.group_id);
-        // Only an id that extends the application's own, and so is longer, is a closer match for a topic.
-        for other in others.filter(|other| other.len() > self.application.len()) {
-            let theirs = topics
-                .iter()
-                .filter(|topic| internal_topics::is_internal(topic, other));
-            let theirs = joined(theirs, ", ");
+    /// application `count-2` also look like those of `count`. They stay if a group with such an id exists.
+    async fn spare_other_applications(&self, topics: &mut Vec<&str>) -> ToolResult {
+        let groups = match self.cluster.list_groups().await {
+            Ok(groups) => groups,
+            Err(error) => fail!(
+                "The groups cannot be listed, so the topics of other applications are not known: {error} \
+                 --internal-topics names the ones to delete."
+            ),
+        };
+        for other in groups.iter().map(|group| &group.group_id) {
+            let is_theirs = |topic: &mut &str| internal_topics::is_rather_of(topic, self.application, other);
+            let theirs = joined(topics.extract_if(.., is_theirs), ", ");
             if !theirs.is_empty() {
-                self.call.out.warn(&format!(
-                    "These topics may belong to the application {other}: {theirs}. --internal-topics names \
-                     the ones to delete."
+                self.call.out.note(&format!(
+                    "These topics are kept, because they seem to belong to the application {other}: \
+                     {theirs}. If they do not, name them with --internal-topics."
                 ));
             }
         }
+        Ok(())
     }
 
     /// The topics whose names show that the application has created them for itself.
-    fn infer_internal_topics<'m>(&self, metadata: &'m Metadata) -> Vec<&'m str> {
+    async fn infer_internal_topics<'m>(&self, metadata: &'m Metadata) -> ToolResult<Vec<&'m str>> {
         let visible = metadata.known_topics().filter(|(_, topic)| !topic.is_internal);
         let mut inferred: Vec<&str> = visible.map(|(name, _)| name).collect();
         // Java's order decides the order of the request. It is that of a set of all topics.
@@ -465,12 +462,14 @@ impl Reset<'_> {
                 && !self.inputs.contains(topic)
                 && !self.intermediates.contains(topic)
         });
-        inferred
+        if !inferred.is_empty() && self.internals.is_empty() {
+            self.spare_other_applications(&mut inferred).await?;
+        }
+        Ok(inferred)
     }
 
     /// Returns the names of the topics that it has deleted, or would delete without `--dry-run`.
-    async fn delete_internal_topics(&self, metadata: &Metadata) -> ToolResult<Vec<String>> {
-        let inferred = self.infer_internal_topics(metadata);
+    async fn delete_internal_topics(&self, inferred: Vec<&str>) -> ToolResult<Vec<String>> {
         let specified = self.internals.clone();
         if let Some(other) = specified.iter().find(|topic| !inferred.contains(topic)) {
             fail!(
@@ -483,7 +482,6 @@ impl Reset<'_> {
         } else {
             ("specified", specified)
         };
-        self.warn_of_other_applications(&topics).await;
         say!(self.call, "Deleting {how} internal topics {}", list(&topics));
         let topics: Vec<String> = topics.into_iter().map(str::to_owned).collect();
         if !self.is_dry_run {

@@ -39,6 +39,18 @@ pub(super) fn is_internal(topic: &str, application: &str) -> bool {
     has_prefix && (is_of_join || ENDINGS.iter().any(|ending| topic.ends_with(ending)))
 }
 
+/// True if the internal topic of `application` is more likely one of the application `other`, as
+/// `shop-eu-counts-changelog` is of `shop-eu` rather than of `shop`.
+pub(super) fn is_rather_of(topic: &str, application: &str, other: &str) -> bool {
+    // Streams puts a name between the id and the ending, so `shop-eu-changelog` is no topic of `shop-eu`.
+    let lacks_name = || {
+        topic
+            .strip_prefix(other)
+            .is_some_and(|rest| ENDINGS.contains(&rest))
+    };
+    other.len() > application.len() && is_internal(topic, other) && !lacks_name()
+}
+
 /// Returns the topics that were not deleted.
 pub(super) async fn delete(cluster: &Cluster, topics: &[String]) -> Vec<(String, ClusterError)> {
     failures_among(topics, &delete_all(cluster, topics.iter()).await)
