@@ -86,11 +86,17 @@ def list_and_remove(it: Comparison) -> None:
         f"@C {PREFIXED}",
         f"@B {READ} --allow-host 192.0.2.1",
         f"@B --topic acl-a --allow-principal {BOB}",
-        "@B --topic acl-a --operation Write",
+        "@B --topic acl-a --operation Read",
         "@B --topic acl-a --resource-pattern-type match",
         f"@B --consumer --topic acl-a --group acl-g --allow-principal {BOB}",
     ]:
         it.same(f"acls --remove --force {flags}", before=both, then=OURS)
+    for run, is_kept in [(it.java, False), (it.link, True)]:
+        it.prepare(*both)
+        outcome = run("acls @B --remove --force --topic acl-a --operation Write")
+        it.cluster.wait_for_metadata()
+        assert (outcome.code, outcome.stdout) == (0, b""), outcome
+        assert (read in it.json(OURS)["acls"]) == is_kept
 
 
 def questions(it: Comparison) -> None:

@@ -151,6 +151,38 @@ pub(super) fn acls(flags: &Flags) -> ToolResult<BTreeMap<Pattern, BTreeSet<Acces
     Ok(selected)
 }
 
+/// True if a removal without a principal has flags that say which ACLs it is for.
+pub(super) fn has_conditions(flags: &Flags) -> bool {
+    let conditions = ["operation", "allow-host", "deny-host", "producer", "consumer"];
+    conditions.into_iter().any(|flag| flags.has(flag))
+}
+
+/// Keeps those ACLs of `pattern` that have the operations and the hosts that the flags name.
+pub(super) fn meeting_conditions(
+    flags: &Flags,
+    pattern: &Pattern,
+    mut acls: BTreeSet<AccessControlEntry>,
+) -> ToolResult<BTreeSet<AccessControlEntry>> {
+    if flags.has("producer") || flags.has("consumer") {
+        let operations = operations_of_roles(flags, pattern.resource_type);
+        acls.retain(|acl| acl.permission_type == codes::ALLOW && operations.contains(&acl.operation));
+    } else if flags.has("operation") {
+        let operations = named_operations(flags, pattern.resource_type)?;
+        acls.retain(|acl| operations.contains(&acl.operation));
+    }
+    if flags.has("allow-host") || flags.has("deny-host") {
+        acls.retain(|acl| {
+            let flag = if acl.permission_type == codes::ALLOW {
+                "allow-host"
+            } else {
+                "deny-host"
+            };
+            flags.texts(flag).iter().any(|host| host.trim() == &*acl.host)
+        });
+    }
+    Ok(acls)
+}
+
 fn grantees(flags: &Flags) -> ToolResult<Vec<Grantee>> {
     let mut grantees = Vec::new();
     for (principal_flag, host_flag, permission_type) in [

@@ -73,7 +73,7 @@ fn flags(command: Command) -> Command {
         switch("add", "Adds ACLs to the resources."),
         switch(
             "remove",
-            "Removes ACLs from the resources. Without a principal, it removes all of theirs.",
+            "Removes ACLs from the resources. Without a principal, it removes those of all principals.",
         ),
         switch("list", "Lists the ACLs of the resources, or all."),
     ];
@@ -161,7 +161,7 @@ fn action(flags: &Flags) -> ToolResult<&'static str> {
 
 async fn act(call: &Call, action: &str) -> ToolResult {
     let cluster = call.cluster()?;
-    warn_of_ignored_flags(call, action)?;
+    check_ignored_flags(call, action)?;
     match action {
         "add" => add(call, &cluster).await,
         "remove" => remove(call, &cluster).await,
@@ -169,26 +169,28 @@ async fn act(call: &Call, action: &str) -> ToolResult {
     }
 }
 
-fn warn_of_ignored_flags(call: &Call, action: &str) -> ToolResult {
+fn check_ignored_flags(call: &Call, action: &str) -> ToolResult {
     let has = |flag: &str| call.flags.has(flag);
-    let warn_if_used = |flag: &str, reason: &str| {
-        if has(flag) {
-            call.out.warn(&format!("--{flag} is ignored {reason}."));
+    let is_literal = !has("cluster") || acl_selection::pattern_type(&call.flags)? == codes::LITERAL;
+    let (allows, denies) = (has("allow-principal"), has("deny-principal"));
+    for (flag, is_ignored, reason) in [
+        ("cluster", !is_literal, "unless the pattern type is literal"),
+        ("operation", action == "list", "with --list"),
+        ("deny-host", allows && !denies, "without --deny-principal"),
+        ("allow-host", denies && !allows, "without --allow-principal"),
+        (
+            "group",
+            has("producer") && !has("consumer"),
+            "with --producer alone",
+        ),
+    ] {
+        if has(flag) && is_ignored {
+            let text = format!("--{flag} is ignored {reason}.");
+            match action {
+                "list" => call.out.warn(&text),
+                _ => call.out.object(&text)?,
+            }
         }
-    };
-    if has("cluster") && acl_selection::pattern_type(&call.flags)? != codes::LITERAL {
-        warn_if_used("cluster", "unless the pattern type is literal");
-    }
-    if action == "list" {
-        warn_if_used("operation", "with --list");
-    }
-    match (has("allow-principal"), has("deny-principal")) {
-        (true, false) => warn_if_used("deny-host", "without --deny-principal"),
-        (false, true) => warn_if_used("allow-host", "without --allow-principal"),
-        _ => {}
-    }
-    if has("producer") && !has("consumer") {
-        warn_if_used("group", "with --producer alone");
     }
     Ok(())
 }
@@ -203,9 +205,16 @@ async fn add(call: &Call, cluster: &Cluster) -> ToolResult {
     if selected.values().any(BTreeSet::is_empty) {
         misuse!("You must specify one of: --allow-principal, --deny-principal when trying to add ACLs.");
     }
-    let mistakes = selected.values().flatten().flat_map(AccessControlEntry::mistakes);
-    for mistake in distinct(mistakes.collect()) {
-        call.out.warn(&mistake);
+    let mistakes = selected.values().flatten().flat_map(|acl| {
+        let denies = acl.permission_type == codes::DENY;
+        acl.mistakes().map(move |mistake| (mistake, denies))
+    });
+    for (mistake, denies) in distinct(mistakes.collect()) {
+        // An ALLOW that matches nothing shows at the first request. Such a DENY leaves the resource open.
+        match denies {
+            true => call.out.object(&mistake)?,
+            false => call.out.warn(&mistake),
+        }
     }
     let existing = acls_of(cluster, selected.keys()).await?;
     let mut added = Vec::new();
@@ -244,16 +253,15 @@ async fn acls_of(
 }
 
 async fn remove(call: &Call, cluster: &Cluster) -> ToolResult {
-    let selected = acl_selection::acls(&call.flags)?;
     // Each resource pattern comes with the ACLs to remove. If no principal was named that set is empty, which
-    // means all.
-    let narrowing = ["operation", "allow-host", "deny-host", "producer", "consumer"];
-    let ignored = narrowing.into_iter().find(|flag| call.flags.has(flag));
-    let removes_all = selected.values().any(BTreeSet::is_empty);
-    if removes_all && let Some(flag) = ignored {
-        call.out.note(&format!(
-            "Warning: Without a principal, this removes all ACLs of a resource in spite of --{flag}."
-        ));
+    // means all. Kafka's tool then removes all in spite of `--operation` and its like.
+    let mut selected = acl_selection::acls(&call.flags)?;
+    if selected.values().all(BTreeSet::is_empty) && acl_selection::has_conditions(&call.flags) {
+        for (pattern, acls) in &mut selected {
+            let existing = cluster.describe_acls(pattern.filter()).await?;
+            *acls = acl_selection::meeting_conditions(&call.flags, pattern, existing)?;
+        }
+        selected.retain(|_, acls| !acls.is_empty());
     }
     let (mut removed, mut forced) = (Vec::new(), Vec::new());
     for (pattern, acls) in &selected {
