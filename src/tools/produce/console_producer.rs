@@ -324,23 +324,31 @@ impl Console<'_> {
     }
 
     async fn send_piece(&mut self, piece: &Piece, clock: &SystemClock, headers: &mut Headers) -> ToolResult {
-        // A doubt is a warning about the encoding of a line. Its index counts from 0 within the piece.
-        for (index, doubt) in &piece.doubts {
-            // A line of JSON loses its mark.
-            if *doubt == Doubt::InnerMark && self.reads_json() {
-                continue;
-            }
-            let number = self.reader.line_count() + index + 1;
-            self.call.out.warn(&format!("Line {number} of stdin {doubt}"));
-        }
         let mut now_ms = clock.now_ms();
-        for line in piece.text.split_terminator('\n') {
+        for (index, line) in piece.text.split_terminator('\n').enumerate() {
+            for (_, doubt) in piece.doubts.iter().filter(|(at, _)| *at == index) {
+                self.weigh(*doubt)?;
+            }
             self.send_line(line, now_ms, headers).await?;
             if self.is_sync {
                 self.wait_for_acknowledgement().await?;
                 now_ms = clock.now_ms();
             }
             self.prompt();
+        }
+        Ok(())
+    }
+
+    /// Reports a doubt about the next line. Only Kafka's script sends a line whose bytes were replaced.
+    fn weigh(&self, doubt: Doubt) -> ToolResult {
+        let number = self.reader.line_count() + 1;
+        match doubt {
+            // A line of JSON loses its mark.
+            Doubt::InnerMark if self.reads_json() => {}
+            Doubt::Replaced if self.call.manner == Manner::Kavka => {
+                fail!("Line {number} and those after it were not sent. It {doubt}")
+            }
+            _ => self.call.out.warn(&format!("Line {number} of stdin {doubt}")),
         }
         Ok(())
     }

@@ -25,8 +25,8 @@ pub(super) struct Piece {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Doubt {
     #[error(
-        "has bytes that are not UTF-8. Here and in later lines they become U+FFFD. Convert the text first, \
-         as with `iconv -f WINDOWS-1252 -t UTF-8`."
+        "has bytes that are not UTF-8, and would reach consumers as U+FFFD. Convert the text first, as with \
+         `iconv -f WINDOWS-1252 -t UTF-8`."
     )]
     Replaced,
     #[error("begins with a byte-order mark, as after files were joined. The mark is part of the record.")]
