@@ -8,6 +8,9 @@
 //!
 //! The fetcher leaves look-ups to other parts of the consumer. It clears a partition's `leader` to have new
 //! metadata fetched, and calls `doubt_end` to have the leader asked whether the log now ends before `end`.
+//!
+//! A broker names the aborted transactions only in a `read_committed` fetch. So a consumer that marks doubts
+//! drops an answer with records of ended transactions, and fetches that partition once more with that level.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -46,6 +49,8 @@ struct Wanted {
     last_served: u64,
     /// No more records are wanted. The fetch only asks whether the position is still in the leader's log.
     is_at_end: bool,
+    /// The fetch is `read_committed`, whatever the settings say. All partitions of a fetch agree in this.
+    needs_outcomes: bool,
 }
 
 /// What is left to do in `Progress` after an answer has been applied to its `Followed`.
@@ -150,11 +155,15 @@ fn plan(progress: &Progress, busy: &BTreeSet<i32>) -> Option<BTreeMap<i32, Vec<W
                 position,
                 last_served: followed.last_served,
                 is_at_end,
+                needs_outcomes: followed.needs_outcomes,
             });
         }
     }
-    // A response is limited in size, so the partitions that have waited longest for records come first.
     for wanted in planned.values_mut() {
+        if wanted.iter().any(|each| each.needs_outcomes) {
+            wanted.retain(|each| each.needs_outcomes);
+        }
+        // A response is limited in size, so the partitions that have waited longest for records come first.
         wanted.sort_by_key(|each| each.last_served);
     }
     (!planned.is_empty()).then_some(planned)
@@ -177,11 +186,15 @@ fn request(settings: &ConsumerSettings, wanted: &[Wanted]) -> FetchRequest {
     });
     // A partition at its end needs only a check of its position, which must not wait for records.
     let may_wait = !wanted.iter().any(|each| each.is_at_end);
+    let isolation_level = match wanted.iter().any(|each| each.needs_outcomes) {
+        true => IsolationLevel::ReadCommitted,
+        false => settings.isolation_level,
+    };
     FetchRequest::default()
         .with_max_wait_ms(if may_wait { settings.fetch_max_wait_ms } else { 0 })
         .with_min_bytes(settings.fetch_min_bytes)
         .with_max_bytes(settings.fetch_max_bytes)
-        .with_isolation_level(settings.isolation_level as i8)
+        .with_isolation_level(isolation_level as i8)
         .with_rack_id(text(settings.rack.as_deref().unwrap_or_default()))
         .with_topics(topics.collect())
 }
@@ -264,6 +277,7 @@ fn receive_partition(
     if !is_as_planned || followed.is_revoked {
         return Ok(());
     }
+    followed.needs_outcomes = false;
     let outcome = match answer {
         Some(answer) => apply(followed, wanted, answer, owes_batch, &progress.settings)?,
         None => {
@@ -356,7 +370,14 @@ fn take_records(
         bytes,
         settings.checks_crcs,
     )?;
-    if hides_aborted {
+    if settings.marks_doubts {
+        if !wanted.needs_outcomes && fetched.has_transaction_before(answer.last_stable_offset) {
+            followed.needs_outcomes = true;
+            return Ok(Outcome::Nothing);
+        }
+        fetched.marks_with = Some(answer.last_stable_offset);
+    }
+    if hides_aborted || wanted.needs_outcomes {
         let aborted = answer.aborted_transactions.iter().flatten();
         fetched
             .hide_aborted(aborted.map(|transaction| (transaction.first_offset, transaction.producer_id.0)));

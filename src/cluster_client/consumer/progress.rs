@@ -55,6 +55,8 @@ pub(super) struct Followed {
     /// No leader has checked the position yet. The position may lie in a part of the log that was truncated,
     /// so the partition is fetched even if it has reached `end`.
     pub(super) is_unchecked: bool,
+    /// The records at the position belong to transactions that have ended, and the next fetch must ask how.
+    pub(super) needs_outcomes: bool,
     /// How often in a row the leader has not known the leader epoch of the position.
     pub(super) unknown_epoch_count: u32,
     /// The member is giving the partition up. It is no longer read, and only waits for its last commit.
@@ -254,6 +256,7 @@ impl Progress {
                 end,
                 is_end_in_doubt: false,
                 is_unchecked: false,
+                needs_outcomes: false,
                 unknown_epoch_count: 0,
                 is_revoked: false,
                 last_served: 0,

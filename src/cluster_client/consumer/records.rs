@@ -4,7 +4,7 @@
 //! bytes of the response, and only one batch at a time is inflated.
 //!
 //! There are two readers. A consumer calls `read`. A `Slice`, which is one fetch without a consumer, calls
-//! `read_next_batch`. It may also show aborted records and those of open transactions, each marked with its
+//! `read_next_batch`. Both may also show aborted records and those of open transactions, each marked with its
 //! `TransactionDoubt`.
 
 use std::cmp::Reverse;
@@ -40,7 +40,7 @@ pub struct ConsumerRecord<'a> {
     pub leader_epoch: i32,
     /// Only a share group counts deliveries.
     pub delivery_count: Option<i16>,
-    /// This is set only for a slice that shows uncommitted records.
+    /// This is set only for a reader that marks uncommitted records.
     pub doubt: Option<TransactionDoubt>,
     pub fields: RawRecord<'a>,
 }
@@ -122,7 +122,7 @@ pub(super) struct Fetched {
     aborted: Vec<(i64, i64)>,
     /// The producers whose aborted transaction has begun, and whose marker is still to come.
     aborting_producers: HashSet<i64>,
-    /// A slice that shows uncommitted records puts the last stable offset here. Aborted records, and the
+    /// A reader that marks uncommitted records puts the last stable offset here. Aborted records, and the
     /// transactional ones from that offset on, are then shown with a doubt. `None` hides aborted records.
     pub(super) marks_with: Option<i64>,
 }
@@ -188,6 +188,14 @@ impl Fetched {
             self.next_fetch.offset,
             self.defect.as_ref()?,
         ))
+    }
+
+    /// True if a transaction has records before `offset`. Call it before any is read.
+    pub(super) fn has_transaction_before(&self, offset: i64) -> bool {
+        let mut headers = Batches::new(&self.batches).map_while(Result::ok);
+        headers.any(|(header, _)| {
+            header.is_transactional() && !header.is_control() && header.base_offset < offset
+        })
     }
 
     /// Each transaction is given by its first offset and its producer id.

@@ -29,6 +29,8 @@ pub struct ConsumerSettings {
     pub(super) group: Option<GroupSettings>,
     pub(super) offset_reset: OffsetReset,
     pub(super) isolation_level: IsolationLevel,
+    /// True if the records of aborted and of open transactions are shown with their `TransactionDoubt`.
+    pub(super) marks_doubts: bool,
     pub(super) checks_crcs: bool,
     pub(super) creates_topics: bool,
     pub(super) excludes_internal_topics: bool,
@@ -77,6 +79,7 @@ impl ConsumerSettings {
             offset_reset: OffsetReset::new(properties.text("auto.offset.reset").unwrap_or("latest"))?,
             isolation_level: choice(properties, "isolation.level", levels)?
                 .unwrap_or(IsolationLevel::ReadUncommitted),
+            marks_doubts: false,
             checks_crcs: is_on("check.crcs")?,
             creates_topics: is_on("allow.auto.create.topics")?,
             excludes_internal_topics: is_on("exclude.internal.topics")?,
@@ -89,6 +92,11 @@ impl ConsumerSettings {
             max_poll_records: positive(properties, "max.poll.records", 500)?,
             limits_acquired_records: choice(properties, "share.acquire.mode", modes)?,
         })
+    }
+
+    /// Marks each record that `read_committed` would not show. Ended transactions are then fetched twice.
+    pub fn mark_doubts(&mut self) {
+        self.marks_doubts = self.isolation_level == IsolationLevel::ReadUncommitted;
     }
 
     /// Fails for the properties that Java's share consumer refuses, because the group decides these things.

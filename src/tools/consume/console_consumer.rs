@@ -86,7 +86,11 @@ async fn run(call: &Call) -> ToolResult {
     let since_ms = time_of(call, "since")?;
     let properties = properties(call)?;
     let console = Console::new(call, &properties, call.flags.has("skip-message-on-error"))?;
-    let settings = ConsumerSettings::new(&properties)?;
+    let mut settings = ConsumerSettings::new(&properties)?;
+    // `console-producer --input json` must not turn an aborted record into a committed one.
+    if call.out.is_json() {
+        settings.mark_doubts();
+    }
     let cluster = client::cluster(call, &properties)?;
     // These flags need the present ends of the logs. `--timeout-ms` limits each search for offsets:
     // `console.prepare` gives up after that time, and `tail_starts` gets the time as `console.patience()`.
