@@ -1,7 +1,8 @@
 //! The number of partitions over which a coordinator's keys are spread.
 //!
-//! A key must not move while the node runs, so the first count that is seen stays in force. As in Kafka,
-//! partitions that are added later take effect at the next start, and existing state is then not found.
+//! A key must not move while the node runs, so the first count that is seen stays in force. Our controller
+//! adds no partitions to these topics, but Apache Kafka's does. They take effect at the next start, and
+//! existing state is then not found.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};

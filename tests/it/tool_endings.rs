@@ -1,11 +1,162 @@
 //! The exit code of a tool tells a script whether its work is complete.
 
+use kavka::protocol::messages::{EndTxnRequest, InitProducerIdRequest, ProducerId, TransactionalId};
+use kavka::record::{BatchBuilder, BatchOptions};
+use serde_json::{Value, json};
+
 use crate::support::client::Client;
 use crate::support::node::{Node, wait_until};
 use crate::support::{tool, topic};
 
+const PRODUCE_THAT_ADDS: i16 = 12;
+
 #[test]
-fn consumer_that_exits_at_the_end_fails_if_its_last_commit_does() {
+fn failure_gives_the_exit_code_1_except_under_the_name_of_kafkas_script() {
+    let node = Node::start(&[]);
+    topic::create(&mut Client::connect(node.address()), "orders", 1, &[]);
+    let (cut, plan) = (
+        node.data().with_file_name("cut"),
+        node.data().with_file_name("plan"),
+    );
+    let beyond_end = json!({"partitions": [{"topic": "orders", "partition": 0, "offset": 9}]});
+    std::fs::write(&cut, beyond_end.to_string()).unwrap();
+    std::fs::write(&plan, "absent,orders,0,0\n").unwrap();
+    for line in [
+        "consumer-groups --describe --group absent",
+        "consumer-groups --delete --group absent",
+        "consumer-groups --reset-offsets --group g --topic absent --to-latest --execute",
+        &format!(
+            "consumer-groups --reset-offsets --all-groups --execute --from-file {}",
+            plan.display()
+        ),
+        "consumer-groups --validate-regex [a",
+        "share-groups --delete --group absent",
+        "share-groups --delete-offsets --group absent --topic orders",
+        "streams-groups --delete --group absent",
+        &format!("delete-records --offset-json-file {}", cut.display()),
+        "configs --describe --topic absent",
+        "client-metrics --describe --name absent",
+        "console-consumer --topic orders --partition 0 --offset 9 --command-property auto.offset.reset=none",
+        "consumer-perf-test --topic orders --num-records 1 --timeout 100",
+    ] {
+        let own = tool::run(node.address(), line);
+        let stock = tool::run(node.address(), &format!("kafka-{line}"));
+        assert_eq!((own.code, stock.code), (1, 0), "{line}: {own:?} {stock:?}");
+    }
+    let idle = tool::run(node.address(), "console-consumer --topic orders --timeout-ms 100");
+    assert_eq!(idle.code, 0, "{idle:?}");
+}
+
+#[test]
+fn producer_stops_at_a_line_that_is_not_utf_8() {
+    let node = Node::start(&[]);
+    topic::create(&mut Client::connect(node.address()), "lines", 1, &[]);
+    for (name, code, words) in [
+        ("console-producer", 1, "Line 2 and those after it were not sent"),
+        (
+            "kafka-console-producer.sh",
+            0,
+            "Line 2 of stdin has bytes that are not UTF-8",
+        ),
+    ] {
+        let line = format!("{name} --topic lines");
+        let ended = tool::run_with_stdin(node.address(), &line, b"a\r\nZo\xeb\r\nb\r\n");
+        assert!(ended.code == code && ended.stderr.contains(words), "{ended:?}");
+    }
+    let records = topic::read_all(node.address(), "lines", 0);
+    assert_eq!(
+        Vec::from_iter(records.iter().map(topic::value_of)),
+        ["a", "a", "Zo\u{fffd}", "b"]
+    );
+}
+
+/// Writes a transaction whose id is also its only value. Without an `outcome` it stays open.
+fn transact(client: &mut Client, value: &'static str, partition: i32, outcome: Option<bool>) {
+    let id = TransactionalId(value.into());
+    let init = InitProducerIdRequest::default()
+        .with_transactional_id(Some(id.clone()))
+        .with_transaction_timeout_ms(600_000);
+    let mut options = BatchOptions {
+        base_sequence: 0,
+        is_transactional: true,
+        ..Default::default()
+    };
+    wait_until("the producer has an id", || {
+        let producer = client.call(4, &init);
+        (options.producer_id, options.producer_epoch) = (producer.producer_id.0, producer.producer_epoch);
+        producer.error_code == 0
+    });
+    let end = EndTxnRequest::default()
+        .with_transactional_id(id.clone())
+        .with_producer_id(ProducerId(options.producer_id))
+        .with_producer_epoch(options.producer_epoch);
+    let mut batch = BatchBuilder::new(options);
+    batch.append(topic::now_ms(), None, Some(value.as_bytes()), &[]);
+    let produce = topic::produce_request("orders", partition, -1, batch.build().unwrap())
+        .with_transactional_id(Some(id));
+    wait_until("the record is written", || {
+        client.call(PRODUCE_THAT_ADDS, &produce).responses[0].partition_responses[0].error_code == 0
+    });
+    if let Some(commits) = outcome {
+        let end = end.with_committed(commits);
+        wait_until("the transaction ends", || client.call(5, &end).error_code == 0);
+    }
+}
+
+#[test]
+fn export_marks_uncommitted_records_so_that_they_are_not_sent_again() {
+    let node = Node::start(&[]);
+    let mut client = Client::connect(node.address());
+    topic::create(&mut client, "orders", 2, &[]);
+    // This makes the coordinator's topic.
+    tool::run(
+        node.address(),
+        "transactions forceTerminateTransaction --transactionalId first",
+    );
+    transact(&mut client, "kept", 0, Some(true));
+    transact(&mut client, "undone", 0, Some(false));
+    wait_until("both markers are written", || {
+        let ends = tool::run(node.address(), "get-offsets --topic orders").stdout;
+        ends.contains("orders:0:4")
+    });
+    transact(&mut client, "open", 0, None);
+    transact(&mut client, "only", 1, None);
+    topic::produce(
+        &mut client,
+        "orders",
+        0,
+        topic::batch(None, &["plain".to_owned()]),
+    )
+    .unwrap();
+    let export = "console-consumer --topic orders --from-beginning --exit-at-end --output json";
+    let exported = tool::run(node.address(), export).stdout;
+    let mark = |line| {
+        let record: Value = serde_json::from_str(line).unwrap();
+        format!("{}:{}", record["value"], record["transaction"]).replace('"', "")
+    };
+    let mut marks = Vec::from_iter(exported.lines().map(mark));
+    marks.sort();
+    assert_eq!(
+        marks,
+        [
+            "kept:null",
+            "only:pending",
+            "open:pending",
+            "plain:null",
+            "undone:aborted"
+        ]
+    );
+    let aborted = exported.lines().find(|line| line.contains("undone")).unwrap();
+    let line = "console-producer --topic orders --input json";
+    let sent = tool::run_with_stdin(node.address(), line, aborted.as_bytes());
+    assert!(
+        sent.code == 1 && sent.stderr.contains("Sent 0 records"),
+        "{sent:?}"
+    );
+}
+
+#[test]
+fn consumer_fails_if_its_last_commit_does() {
     // A commit repeats the topic's name for each partition, so it alone is too large for the coordinator.
     let (name, partitions) = ("t".repeat(200), 20);
     let node = Node::start(&[("message.max.bytes", "2500")]);
@@ -16,9 +167,13 @@ fn consumer_that_exits_at_the_end_fails_if_its_last_commit_does() {
             topic::produce(&mut client, &name, index, topic::batch(None, &["x".to_owned()])).is_ok()
         });
     }
-    // Without kavka's own flag, the exit code is that of Apache Kafka's tool.
-    for (flags, code) in [("--group a --exit-at-end", 1), ("--group b --max-messages 20", 0)] {
-        let line = format!("console-consumer --topic {name} --from-beginning {flags}");
+    // Without kavka's own name or flag, the exit code is that of Apache Kafka's tool.
+    for (prefix, flags, code) in [
+        ("kafka-", "--group a --exit-at-end", 1),
+        ("kafka-", "--group b --max-messages 20", 0),
+        ("", "--group c --max-messages 20", 1),
+    ] {
+        let line = format!("{prefix}console-consumer --topic {name} --from-beginning {flags}");
         let ended = tool::run(node.address(), &line);
         assert_eq!(
             (ended.code, ended.stdout.lines().count()),

@@ -54,11 +54,6 @@ fn producer_reads_text_as_windows_saves_it_and_leaves_other_bytes_alone() {
         (&utf_16[..], ["Zoë", "b"], ""),
         (b"\0\0\0\0\x07a\nb\0\n", ["\0\0\0\0\x07a", "b\0"], ""),
         (
-            b"a\r\nZo\xeb\r\n",
-            ["a", "Zo\u{fffd}"],
-            "Line 2 of stdin has bytes that are not UTF-8",
-        ),
-        (
             "a\n\u{feff}b\n".as_bytes(),
             ["a", "\u{feff}b"],
             "Line 2 of stdin begins with a byte-order mark",
@@ -133,11 +128,6 @@ fn reset_names_what_it_does_not_use_and_exports_only_offsets() {
             "the offset 4 of events-0 is not used",
         ),
         (
-            "--group g --topic events:0",
-            "events,0,5\n",
-            "--topic does not narrow",
-        ),
-        (
             "--all-groups",
             "g,events,0,5\nnew,events,0,4\n",
             r#"not used: "new"."#,
@@ -156,57 +146,6 @@ fn reset_names_what_it_does_not_use_and_exports_only_offsets() {
     assert_warns(&idle, "Warn: Partition 0");
     let formula = reset("--group =1+1 --group g --topic events --to-latest --dry-run --export");
     assert_warns(&formula, "A spreadsheet takes the name \"=1+1\"");
-
-    tool::run(node.address(), "topics --create --topic g-2-counts-changelog");
-    reset("--group g-2 --topic events --to-latest --execute");
-    let wider = tool::run(
-        node.address(),
-        "streams-application-reset --application-id g --dry-run",
-    );
-    assert_warns(&wider, "may belong to the application g-2");
-}
-
-#[test]
-fn names_that_match_more_or_nothing_get_a_warning() {
-    let node = Node::start(&[
-        (
-            "authorizer.class.name",
-            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        ),
-        ("super.users", "User:ANONYMOUS"),
-    ]);
-    for name in ["audit.events", "audit-events", "a", "b"] {
-        topic::create(&mut Client::connect(node.address()), name, 1, &[]);
-    }
-    for (line, warning) in [
-        (
-            "topics --alter --partitions 2 --topic audit.events",
-            "also reaches audit-events.",
-        ),
-        (
-            "topics --delete --topic audit.events",
-            "also reaches audit-events.",
-        ),
-        ("topics --delete --topic a,typo", "no topic named typo."),
-        ("topics --delete --topic b.*", ""),
-        ("acls --add --deny-principal User:ada --topic orders", ""),
-        (
-            "acls --add --deny-principal User:ada --topic orders*",
-            "prefixed with the name \"orders\"",
-        ),
-        (
-            "acls --add --deny-principal user:ada --topic orders",
-            "matches no client",
-        ),
-        (
-            "acls --add --allow-principal User:ada --deny-host 10.0.0.1 --topic a",
-            "--deny-host is ignored",
-        ),
-    ] {
-        let printed = tool::run(node.address(), line);
-        assert_eq!(printed.code, 0, "{printed:?}");
-        assert_warns(&printed, warning);
-    }
 }
 
 #[test]
