@@ -2,6 +2,9 @@
 //!
 //! Clients may use every SASL listener but the controllers'. With PLAIN, the brokers' user is accepted only
 //! on the inter-broker listener, and the controllers' user only on the controllers' listener.
+//!
+//! A password that is not set is one that everybody knows. Once the operator has set any password, a node does
+//! not start with such a login.
 
 use super::description::{Container, Description};
 use super::{Settings, bitnami};
@@ -16,6 +19,9 @@ const DEFAULT_MECHANISMS: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
 const BROKERS_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
 const CONTROLLERS_MECHANISM: &str = "sasl.mechanism.controller.protocol";
 const DEFAULT_PASSWORD: &str = "bitnami";
+const CLIENTS_PASSWORDS: &str = "KAFKA_CLIENT_PASSWORDS";
+const BROKERS_PASSWORD: &str = "KAFKA_INTER_BROKER_PASSWORD";
+const CONTROLLERS_PASSWORD: &str = "KAFKA_CONTROLLER_PASSWORD";
 
 pub(super) struct ScramUser {
     pub(super) mechanism: ScramMechanism,
@@ -23,8 +29,13 @@ pub(super) struct ScramUser {
     pub(super) password: String,
 }
 
-/// A name and a password.
-type Login<'a> = (&'a str, &'a str);
+#[derive(Clone, Copy)]
+struct Login<'a> {
+    name: &'a str,
+    password: &'a str,
+    /// The variable that sets the password.
+    variable: &'static str,
+}
 
 struct Logins<'a> {
     clients: Vec<Login<'a>>,
@@ -41,7 +52,7 @@ impl<'a> Logins<'a> {
                 .collect()
         };
         let names = words(get("KAFKA_CLIENT_USERS", "user"));
-        let passwords = words(get("KAFKA_CLIENT_PASSWORDS", DEFAULT_PASSWORD));
+        let passwords = words(get(CLIENTS_PASSWORDS, DEFAULT_PASSWORD));
         if names.len() != passwords.len() {
             refuse!(
                 "KAFKA_CLIENT_USERS has {} entries, but KAFKA_CLIENT_PASSWORDS has {}. Commas, semicolons and \
@@ -50,15 +61,22 @@ impl<'a> Logins<'a> {
                 passwords.len()
             );
         }
+        let of_client = |(name, password)| Login {
+            name,
+            password,
+            variable: CLIENTS_PASSWORDS,
+        };
+        let of_node = |name: &'a str, variable: &'static str| Login {
+            name,
+            password: get(variable, DEFAULT_PASSWORD),
+            variable,
+        };
         Ok(Self {
-            clients: names.into_iter().zip(passwords).collect(),
-            broker: (
-                get("KAFKA_INTER_BROKER_USER", "user"),
-                get("KAFKA_INTER_BROKER_PASSWORD", DEFAULT_PASSWORD),
-            ),
-            controller: (
+            clients: names.into_iter().zip(passwords).map(of_client).collect(),
+            broker: of_node(get("KAFKA_INTER_BROKER_USER", "user"), BROKERS_PASSWORD),
+            controller: of_node(
                 get("KAFKA_CONTROLLER_USER", "controller_user"),
-                get("KAFKA_CONTROLLER_PASSWORD", DEFAULT_PASSWORD),
+                CONTROLLERS_PASSWORD,
             ),
         })
     }
@@ -132,7 +150,8 @@ pub(super) fn properties(
     let clients_listener = container
         .variable("KAFKA_CLIENT_LISTENER_NAME")
         .unwrap_or("CLIENT");
-    let mut has_default_password = false;
+    let bound = bitnami::list(given, "listeners");
+    let mut accepted = Vec::new();
     let listeners = bitnami::mapped_listeners(given).into_iter();
     for (listener, protocol) in listeners.filter(|(_, protocol)| protocol.uses_sasl()) {
         let prefix = format!("listener.name.{}", listener.to_lowercase());
@@ -144,10 +163,11 @@ pub(super) fn properties(
             let key = format!("{prefix}.{}.sasl.jaas.config", mechanism.to_lowercase());
             let is_provided = has_jaas_file || given.contains_key(&key);
             if !is_provided && let Some(entry) = jaas_entry(mechanism, sasl.own, &sasl.users) {
-                has_default_password |= sasl
-                    .users
-                    .iter()
-                    .any(|(_, password)| *password == DEFAULT_PASSWORD);
+                // The users of SCRAM are not in the entry, and the map may name listeners that the node lacks.
+                let start = format!("{listener}:");
+                if mechanism == "PLAIN" && bound.iter().any(|it| it.to_uppercase().starts_with(&start)) {
+                    accepted.extend(&sasl.users);
+                }
                 keys.insert(key, entry);
             }
         }
@@ -161,10 +181,43 @@ pub(super) fn properties(
             );
         }
     }
-    if has_default_password {
+    check_passwords(container, &accepted, node)?;
+    Ok(keys)
+}
+
+/// `accepted` are logins that would get in.
+fn check_passwords(
+    container: &Container,
+    accepted: &[Login],
+    node: &mut Description,
+) -> Result<(), CliError> {
+    let unset = accepted
+        .iter()
+        .find(|login| container.variable(login.variable).is_none());
+    if let Some(Login { name, variable, .. }) = unset
+        && has_own_password(container)
+    {
+        refuse!(
+            "Other passwords are set, but everybody could log in as {name} with the default password of the image \
+             bitnami/kafka. Set {variable}."
+        );
+    }
+    if accepted.iter().any(|login| login.password == DEFAULT_PASSWORD) {
         warn_of_default_password(node);
     }
-    Ok(keys)
+    Ok(())
+}
+
+fn has_own_password(container: &Container) -> bool {
+    let mut variables = [CLIENTS_PASSWORDS, BROKERS_PASSWORD, CONTROLLERS_PASSWORD].into_iter();
+    let is_jaas_entry =
+        |name: &String| name.starts_with(bitnami::PREFIX) && name.ends_with("SASL_JAAS_CONFIG");
+    variables.any(|name| {
+        container
+            .variable(name)
+            .is_some_and(|text| text != DEFAULT_PASSWORD)
+    }) || container.variables.keys().any(is_jaas_entry)
+        || bitnami::config_file(container, JAAS_FILE).is_some()
 }
 
 fn warn_of_default_password(node: &mut Description) {
@@ -198,7 +251,7 @@ fn add_client_login(
 fn jaas_entry(mechanism: &str, own: Option<Login>, users: &[Login]) -> Option<String> {
     let mut options = Settings::new();
     let module = if mechanism == "PLAIN" {
-        for (name, password) in users {
+        for Login { name, password, .. } in users {
             options.insert(format!("user_{name}"), (*password).to_owned());
         }
         "plain.PlainLoginModule"
@@ -207,7 +260,7 @@ fn jaas_entry(mechanism: &str, own: Option<Login>, users: &[Login]) -> Option<St
     } else {
         return None;
     };
-    if let Some((name, password)) = own {
+    if let Some(Login { name, password, .. }) = own {
         options.insert("username".to_owned(), name.to_owned());
         options.insert("password".to_owned(), password.to_owned());
     }
@@ -221,18 +274,24 @@ fn jaas_entry(mechanism: &str, own: Option<Login>, users: &[Login]) -> Option<St
 
 /// Adds the users that a new cluster gets.
 pub(super) fn add_scram_users(container: &Container, node: &mut Description) -> Result<(), CliError> {
-    node.scram_users = scram_users(container, &node.properties)?;
-    if node
-        .scram_users
-        .iter()
-        .any(|user| user.password == DEFAULT_PASSWORD)
-    {
-        warn_of_default_password(node);
-    }
+    let users = scram_logins(container, &node.properties)?;
+    check_passwords(
+        container,
+        &Vec::from_iter(users.iter().map(|(_, login)| *login)),
+        node,
+    )?;
+    let to_user = |(mechanism, login): ScramLogin| ScramUser {
+        mechanism,
+        name: login.name.to_owned(),
+        password: login.password.to_owned(),
+    };
+    node.scram_users = users.into_iter().map(to_user).collect();
     Ok(())
 }
 
-fn scram_users(container: &Container, node: &Settings) -> Result<Vec<ScramUser>, CliError> {
+type ScramLogin<'a> = (ScramMechanism, Login<'a>);
+
+fn scram_logins<'a>(container: &'a Container, node: &Settings) -> Result<Vec<ScramLogin<'a>>, CliError> {
     let enabled = split_list(node.get(MECHANISMS).map_or(DEFAULT_MECHANISMS, String::as_str));
     if !enabled
         .iter()
@@ -241,7 +300,7 @@ fn scram_users(container: &Container, node: &Settings) -> Result<Vec<ScramUser>,
         return Ok(Vec::new());
     }
     let logins = Logins::of(container)?;
-    let mut users: Vec<ScramUser> = Vec::new();
+    let mut users = Vec::new();
     add_logins(&mut users, &enabled, &logins.clients);
     add_logins(
         &mut users,
@@ -258,18 +317,14 @@ fn scram_users(container: &Container, node: &Settings) -> Result<Vec<ScramUser>,
 
 /// Adds each login for each of the `mechanisms` that is one of SCRAM. It replaces an earlier user of the same
 /// name and mechanism.
-fn add_logins(users: &mut Vec<ScramUser>, mechanisms: &[String], logins: &[Login]) {
+fn add_logins<'a>(users: &mut Vec<ScramLogin<'a>>, mechanisms: &[String], logins: &[Login<'a>]) {
     for mechanism in mechanisms
         .iter()
         .filter_map(|name| ScramMechanism::from_name(name))
     {
-        for (name, password) in logins {
-            users.retain(|user| user.mechanism != mechanism || user.name != *name);
-            users.push(ScramUser {
-                mechanism,
-                name: (*name).to_owned(),
-                password: (*password).to_owned(),
-            });
+        for login in logins {
+            users.retain(|(other, user)| *other != mechanism || user.name != login.name);
+            users.push((mechanism, *login));
         }
     }
 }

@@ -113,26 +113,59 @@ fn each_listener_admits_only_its_own_users() {
 }
 
 #[test]
-fn own_entries_win_and_default_passwords_get_a_warning() {
+fn own_entries_win() {
     let own = [
         ("KAFKA_CFG_SASL_MECHANISM_CONTROLLER_PROTOCOL", "PLAIN"),
+        ("KAFKA_CLIENT_PASSWORDS", "a"),
         ("KAFKA_CFG_LISTENER_NAME_CLIENT_PLAIN_SASL_JAAS_CONFIG", "mine"),
+        ("KAFKA_INTER_BROKER_PASSWORD", "b"),
+        ("KAFKA_CONTROLLER_PASSWORD", "c"),
     ];
     let with_entry = node("SASL_PLAINTEXT", &own, &[]).unwrap();
     assert_eq!(
         with_entry.properties["listener.name.client.plain.sasl.jaas.config"],
         "mine"
     );
-    assert!(with_entry.warnings[0].contains("default password"));
 
     let jaas = [("/bitnami/kafka/config/kafka_jaas.conf", "")];
-    let with_file = node("SASL_PLAINTEXT", &own[..1], &jaas).unwrap();
+    let with_file = node("SASL_PLAINTEXT", &own[..2], &jaas).unwrap();
     assert!(!with_file.properties.keys().any(|key| key.contains("jaas")));
-    assert!(with_file.warnings[0].contains("default password"));
     let options = &with_file.exports["EXTRA_ARGS"];
     assert!(options.ends_with(jaas[0].0));
-    let restarted = node("SASL_PLAINTEXT", &[own[0], ("EXTRA_ARGS", options)], &jaas).unwrap();
+    let restarted = node(
+        "SASL_PLAINTEXT",
+        &[own[0], own[1], ("EXTRA_ARGS", options)],
+        &jaas,
+    )
+    .unwrap();
     assert!(restarted.exports.is_empty());
+}
+
+#[test]
+fn default_password_is_refused_once_another_is_set() {
+    let mechanism = ("KAFKA_CFG_SASL_MECHANISM_CONTROLLER_PROTOCOL", "PLAIN");
+    let passwords = [
+        ("KAFKA_CLIENT_PASSWORDS", "a"),
+        ("KAFKA_INTER_BROKER_PASSWORD", "b"),
+        ("KAFKA_CONTROLLER_PASSWORD", "c"),
+    ];
+    for (missing, _) in passwords {
+        let mut given = vec![mechanism];
+        given.extend(passwords.into_iter().filter(|(name, _)| *name != missing));
+        assert!(refusal("SASL_PLAINTEXT", &given, &[]).contains(missing));
+        given.push((missing, "bitnami"));
+        assert!(node("SASL_PLAINTEXT", &given, &[]).unwrap().warnings[0].contains("default password"));
+    }
+    let without_any = node("SASL_PLAINTEXT", &[mechanism], &[]).unwrap();
+    assert!(without_any.warnings[0].contains("default password"));
+
+    // The default user of SCRAM would get in beside the users of the file.
+    let jaas = [("/bitnami/kafka/config/kafka_jaas.conf", "")];
+    assert!(refusal("SASL_PLAINTEXT", &[mechanism], &jaas).contains(passwords[0].0));
+
+    let map = "CLIENT:SASL_PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT";
+    let only_clients = [("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP", map), passwords[0]];
+    assert!(node("PLAINTEXT", &only_clients, &[]).unwrap().warnings.is_empty());
 }
 
 #[test]
