@@ -187,6 +187,12 @@ fn assignments(arguments: &RunArguments) -> Result<Settings, CliError> {
 fn describe(container: &Container, arguments: &RunArguments) -> Result<Description, CliError> {
     let mut node = container.describe(arguments.config.as_deref())?;
     node.properties.extend(arguments.overrides.iter().cloned());
+    // Containers that name no id form one cluster by the image's fixed one. A single node needs no such id,
+    // and with it would pass for its old self after the loss of its volume.
+    let is_alone = node.source == Source::SingleNode && arguments.overrides.is_empty();
+    if is_alone && container.variable("CLUSTER_ID").is_none() {
+        node.cluster_id = None;
+    }
     Ok(node)
 }
 
@@ -379,6 +385,27 @@ mod docker_test {
         let file = [("/bitnami/kafka/config/server.properties", "log.dir=/x")];
         let properties = properties_with_data_folder(&[("KAVKA_STANDS_IN_FOR", "bitnami")], &file);
         assert_eq!(properties, settings(&[("log.dir", "/x")]));
+    }
+
+    #[test]
+    fn only_the_single_node_gets_a_random_cluster_id() {
+        let is_random = |variables: &[(&str, &str)], overrides: &[(&str, &str)]| {
+            let container = Container {
+                variables: &settings(variables),
+                files: &Settings::new(),
+            };
+            let arguments = RunArguments {
+                config: None,
+                overrides: settings(overrides).into_iter().collect(),
+                format: FormatOptions::default(),
+                variables: Vec::new(),
+            };
+            describe(&container, &arguments).unwrap().cluster_id.is_none()
+        };
+        assert!(is_random(&[("KAFKA_KAVKA_METRICS_LISTENER", ":9404")], &[]));
+        assert!(!is_random(&[("CLUSTER_ID", "id")], &[]));
+        assert!(!is_random(&[("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@a:9093")], &[]));
+        assert!(!is_random(&[], &[("controller.quorum.voters", "1@a:9093")]));
     }
 
     #[test]
