@@ -43,7 +43,20 @@ pub(super) fn choose(container: &Container, node: &mut Description) -> Result<()
     let on_volumes = folders_on_volumes(folders, &mounts);
     let folder = match folder_with_data(files, &mounts, folders)? {
         Some(folder) => folder,
-        None => folder_for_new_node(container, node.source, &on_volumes),
+        None => {
+            let folder = folder_for_new_node(container, node.source, &on_volumes);
+            let is_lasting = |folder: &str| volume_of(folder, &mounts) == Some(Volume::Lasting);
+            if let Some(skipped) = on_volumes.iter().find(|path| is_lasting(path))
+                && !is_lasting(folder)
+            {
+                refuse!(
+                    "The container's user may not write to the volume of {skipped}, and data in {folder} would be \
+                     lost with the container. Give the volume to that user with chown; the image's own is 1000, or \
+                     1001 in the target bitnami."
+                );
+            }
+            folder
+        }
     };
     // An unused volume at DATA_DIR gets no warning, because the user may not have asked for it.
     if let Some(unused) = on_volumes.iter().find(|path| **path != DATA_DIR)
@@ -452,7 +465,13 @@ mod data_folder_test {
             assert_eq!(node.properties["log.dirs"], folder);
             assert!(node.warnings[0].contains(LOGS));
         }
-        let node = node(&[KEY], &[LOGS], &[(LOGS, "read-only")]).unwrap();
+    }
+
+    #[test]
+    fn volume_without_permission_is_passed_over_only_for_another_lasting_one() {
+        let files = [(LOGS, "read-only")];
+        assert!(node(&[KEY], &[LOGS], &files).err().unwrap().0.contains("chown"));
+        let node = node(&[KEY], &[LOGS, DATA_DIR], &files).unwrap();
         assert_eq!(node.properties["log.dirs"], DATA_DIR);
         assert!(node.warnings[0].contains(LOGS));
     }
