@@ -22,6 +22,7 @@ use super::log_tasks::LogTasks;
 use super::monitoring::{self, Monitoring};
 use super::peer_names::PeerNames;
 use super::quota_publisher::QuotaPublisher;
+use super::security::RevocationPublisher;
 use super::setting_warnings::SettingWarnings;
 use super::storage::{self, Storage};
 use super::{
@@ -169,6 +170,7 @@ impl Node {
                 self.dynamic_config(),
                 self.tls_publisher(),
                 self.quotas(),
+                Arc::new(RevocationPublisher(self.broker.clients.clone())),
                 SettingWarnings::start(&self.broker, control),
                 Arc::new(PeerNames(self.environment.config.clone())),
             ]);
@@ -337,6 +339,7 @@ impl Node {
             self.dynamic_config(),
             self.tls_publisher(),
             self.quotas(),
+            Arc::new(RevocationPublisher(broker.clients.clone())),
             SettingWarnings::start(broker, &self.environment.control),
             cordons,
             Arc::new(PeerNames(config.clone())),

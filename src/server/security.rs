@@ -9,17 +9,19 @@ use futures_util::future::join_all;
 
 use super::sasl::{self, NodeSasl};
 use super::{ServerError, millis};
+use kavka_activity::clients::ClientTable;
 use kavka_client::{Address, ClientError, Connector};
 use kavka_config::java::jvm_options;
 use kavka_config::warnings::safeguards;
 use kavka_config::{ConfigError, CurrentConfig, KafkaConfig, ListenerSettings};
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_log::meta_properties::CLUSTER_METADATA_DIR_NAME;
-use kavka_metadata::{ConfigResource, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_metadata::{ConfigResource, MetadataDelta, MetadataImage, MetadataPublisher, credentials};
 use kavka_protocol::messages::ApiVersionsRequest;
 use kavka_raft::QUORUM_STATE_FILE_NAME;
 use kavka_security::pattern_warnings;
 use kavka_security::tls::{NodeTls, TlsClient};
+use kavka_telemetry::info;
 
 pub(super) struct NodeSecurity {
     pub tls: Arc<NodeTls>,
@@ -169,6 +171,28 @@ impl MetadataPublisher for TlsPublisher {
             .contains(&ConfigResource::broker(self.current.file().node_id))
         {
             self.tls.reconfigure(&self.current.load(), is_start);
+        }
+    }
+}
+
+/// Ends the connections whose password or delegation token is gone.
+pub(super) struct RevocationPublisher(pub Arc<ClientTable>);
+
+impl MetadataPublisher for RevocationPublisher {
+    fn name(&self) -> &'static str {
+        "RevocationPublisher"
+    }
+
+    fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
+        if !credentials::may_revoke(delta, image) {
+            return;
+        }
+        let connections = self.0.revoke(&|it| credentials::revokes(delta, image, it));
+        if connections > 0 {
+            info!(
+                connections,
+                "closing the connections whose password or delegation token was revoked"
+            );
         }
     }
 }

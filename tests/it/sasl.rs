@@ -1,17 +1,19 @@
 //! SASL between real processes. `compat-tests/security/logins.py` compares single answers with Kafka's.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use kavka::config::{KafkaConfig, ListenerSettings};
 use kavka::protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use kavka::protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use kavka::protocol::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
 use kavka::protocol::messages::{
     AlterConfigsRequest, AlterUserScramCredentialsRequest, CreateDelegationTokenRequest,
-    DescribeDelegationTokenRequest, MetadataRequest, ProduceRequest, SaslAuthenticateRequest,
-    SaslHandshakeRequest,
+    DescribeDelegationTokenRequest, ExpireDelegationTokenRequest, MetadataRequest, ProduceRequest,
+    SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use kavka::security::sasl::SaslClient;
 use kavka::security::sasl::scram::ScramMechanism;
@@ -22,7 +24,7 @@ use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, wait_until};
 use crate::support::ports::Port;
-use crate::support::topic;
+use crate::support::{tool, topic};
 
 pub const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
@@ -169,6 +171,12 @@ fn cluster_on_scram_starts_cold_from_bootstrap_records_log_and_snapshot() {
         let mut cluster = cluster.started();
         cluster.create_topic("events", &[&[1, 2, 3]], &[("min.insync.replicas", "3")]);
         cluster.produce("events", 0, "before");
+        let line = "configs --alter --user admin --delete-config SCRAM-SHA-512";
+        let refused = tool::run(cluster.node(1).address(), line);
+        assert!(
+            refused.code == 1 && refused.stderr.contains("another user first"),
+            "{refused:?}"
+        );
         let request = scram_password_change("second-secret");
         assert_eq!(cluster.client(1).call(0, &request).results[0].error_code, 0);
         let addresses = [1, 2, 3].map(|id| cluster.node(id).controller_address());
@@ -332,6 +340,69 @@ fn reauthentication_with_a_token_takes_away_the_right_to_create_tokens() {
     let mut client = authenticate(client, SCRAM, &token_line).unwrap();
     let not_allowed = kavka::protocol::ErrorCode::DelegationTokenRequestNotAllowed;
     assert_eq!(client.call(3, &create).error_code, not_allowed.code());
+}
+
+#[test]
+fn deletion_ends_the_connections_of_its_credential_and_the_last_one_takes_the_tokens() {
+    const OTHER: &str = "SCRAM-SHA-256";
+    let scram_line = format!("{SCRAM_MODULE} required;");
+    let node = plain_node(&[
+        ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512"),
+        (
+            "listener.name.plaintext.scram-sha-256.sasl.jaas.config",
+            &scram_line,
+        ),
+        (
+            "listener.name.plaintext.scram-sha-512.sasl.jaas.config",
+            &scram_line,
+        ),
+        ("delegation.token.secret.key", "key"),
+    ]);
+    let connect = |mechanism, line: &str| authenticate(Client::connect(node.address()), mechanism, line);
+    let (file, login) = (
+        node.properties_path().with_file_name("admin"),
+        login_line("first-secret"),
+    );
+    let properties =
+        format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={login}");
+    std::fs::write(&file, properties).unwrap();
+    let alter = |change: &str| {
+        let line = format!(
+            "configs --alter --user admin {change} --command-config {}",
+            file.display()
+        );
+        assert_eq!(tool::run(node.address(), &line).code, 0);
+    };
+    let is_served = |client: &mut Client| client.try_call(12, &MetadataRequest::default()).is_some();
+    alter("--add-config SCRAM-SHA-256=[password=old],SCRAM-SHA-512=[password=old]");
+    let mut by_plain = connect("PLAIN", &login).unwrap();
+    let [mut first, mut silent, mut second] =
+        [OTHER, OTHER, SCRAM].map(|it| connect(it, &login_line("old")).unwrap());
+    let create = CreateDelegationTokenRequest::default().with_max_lifetime_ms(-1);
+    let tokens = [(); 2].map(|()| first.call(3, &create));
+    let token_lines = tokens.each_ref().map(|token| {
+        let (id, secret) = (token.token_id.as_str(), BASE64_STANDARD.encode(&token.hmac));
+        format!("{SCRAM_MODULE} required username=\"{id}\" password=\"{secret}\" tokenauth=true;")
+    });
+    let [mut by_token, mut by_expiring] = token_lines.each_ref().map(|line| connect(OTHER, line).unwrap());
+
+    alter("--add-config SCRAM-SHA-256=[password=new]");
+    assert!(is_served(&mut first));
+    let expire = ExpireDelegationTokenRequest::default().with_hmac(tokens[1].hmac.clone());
+    assert_eq!(first.call(2, &expire.with_expiry_time_period_ms(0)).error_code, 0);
+    assert!(!is_served(&mut by_expiring));
+
+    alter("--delete-config SCRAM-SHA-256");
+    assert!(!is_served(&mut first) && is_served(&mut second) && is_served(&mut by_token));
+    // Who deletes the own password still learns that it has worked.
+    let deletion = ScramCredentialDeletion::default()
+        .with_name("admin".into())
+        .with_mechanism(2);
+    let request = AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion]);
+    assert_eq!(second.call(0, &request).results[0].error_code, 0);
+    assert!(!is_served(&mut second) && !is_served(&mut by_token) && is_served(&mut by_plain));
+    assert!(connect(OTHER, &token_lines[0]).is_none());
+    assert_eq!(silent.stream().read(&mut [0]).unwrap(), 0);
 }
 
 #[test]
