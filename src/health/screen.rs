@@ -298,7 +298,7 @@ fn backups(overview: &Overview) -> Section {
     let fresh = all.iter().filter(|it| it.state == "fresh").count();
     let rows = all.iter().map(|it| {
         [
-            it.url.replace(char::is_control, " "),
+            it.url.to_string(),
             it.state.to_owned(),
             it.topics.to_string(),
             or_unknown(it.complete_ms_ago.map(span)),
@@ -315,7 +315,7 @@ fn mirrors(overview: &Overview) -> Section {
     let running = all.iter().filter(|it| it.state == Activity::Running).count();
     let rows = all.iter().map(|it| {
         [
-            it.name.replace(char::is_control, " "),
+            it.name.to_string(),
             it.state.name().to_owned(),
             it.topics.to_string(),
             it.stopped_topics.to_string(),

@@ -12,7 +12,7 @@ use crate::{Mirror, MirrorError, OnLoss, Patterns, Print, Promotion, Settings, m
 use kavka_cluster_client::Properties;
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_io::signals::StopSignals;
-use kavka_shell::escapes::with_escapes;
+use kavka_shell::escapes::log_line;
 use kavka_shell::flags::{switch, value};
 use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, files, time};
 
@@ -204,7 +204,7 @@ pub(crate) fn printer<W: Write + 'static>(stream: fn() -> W, is_lasting: bool) -
             String::new()
         };
         // A closed pipe must not end a copy or a promotion.
-        let _ = writeln!(stream(), "{stamp}{}", with_escapes(line, &[]));
+        let _ = writeln!(stream(), "{stamp}{}", log_line(line));
     })
 }
 

@@ -10,7 +10,6 @@
 //! client_keys   finds mistyped and foreign properties of the client
 //! property_keys warns of mistyped properties of a reader or formatter
 //! output        stdout and stderr, as text or JSON
-//! escapes       spells out the characters that a screen would not show as they are
 //! files         reads the files that flags name
 //! encoding      decodes those files and stdin
 //! time          reads and writes a point in time
@@ -53,7 +52,6 @@ pub mod client_keys;
 pub mod connection;
 pub mod duration;
 pub mod encoding;
-pub mod escapes;
 pub mod files;
 pub mod flags;
 pub mod java_style;
@@ -69,6 +67,7 @@ mod tool;
 pub mod units;
 
 pub use flags::Flags;
+pub use kavka_io::escapes;
 pub use output::Output;
 pub use syntax::Syntax;
 pub use tool::{Call, KAFKA_VERSION, Manner, Tool, ToolError, ToolResult};

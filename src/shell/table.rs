@@ -1,5 +1,6 @@
-//! Lays text out in columns. Pure.
+//! Lays text out in columns. Hidden characters are spelled out, so that no name can forge a row. Pure.
 
+use super::escapes::with_escapes;
 use super::java_style::joined;
 
 /// Java counts UTF-16 units when it pads a text.
@@ -7,9 +8,15 @@ pub fn java_length(text: &str) -> usize {
     text.encode_utf16().count()
 }
 
+/// The room that [`padded`] needs for this cell.
+pub fn cell_width(cell: &str) -> usize {
+    java_length(&with_escapes(cell, &[]))
+}
+
 /// Unlike a width in `format!`, this cannot panic when a node has sent a very long text.
 pub fn padded(cell: &str, width: usize) -> String {
-    format!("{cell}{}", " ".repeat(width.saturating_sub(java_length(cell))))
+    let cell = with_escapes(cell, &[]);
+    format!("{cell}{}", " ".repeat(width.saturating_sub(java_length(&cell))))
 }
 
 /// Pads each cell to the width of its column.
@@ -18,7 +25,7 @@ pub fn in_columns(rows: &[impl AsRef<[String]>]) -> Vec<Vec<String>> {
     for row in rows.iter().map(AsRef::as_ref) {
         widths.resize(widths.len().max(row.len()), 0);
         for (width, cell) in widths.iter_mut().zip(row) {
-            *width = java_length(cell).max(*width);
+            *width = cell_width(cell).max(*width);
         }
     }
     let pad = |row: &[String]| {
@@ -45,5 +52,11 @@ mod table_test {
         let rows = [["a", "bb"], ["ccc", "d"]].map(|row| row.map(str::to_owned));
         assert_eq!(aligned(&rows), ["a    bb", "ccc  d"]);
         assert_eq!(padded("a", 100_000).len(), 100_000);
+    }
+
+    #[test]
+    fn cell_forges_no_row() {
+        let rows = [["a\nb", "\t"], ["c", "d"]].map(|row| row.map(str::to_owned));
+        assert_eq!(aligned(&rows), [r"a\nb  \t", "c     d"]);
     }
 }

@@ -18,7 +18,6 @@ use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::LATEST;
-use kavka_shell::escapes::with_escapes;
 
 const REST_SECONDS: u32 = 10;
 const WRITERS_NAMED_MAX: usize = 20;
@@ -118,7 +117,7 @@ impl Mirror {
             .saturating_sub((began.elapsed() + self.seconds(1)).as_millis() as i64);
         for topic in names {
             for (id, last_ms) in usage.users_of(topic, Direction::Writes) {
-                let line = with_escapes(&format!("{topic} is still written by {}.", one_line(id)), &[]);
+                let line = format!("{topic} is still written by {}.", one_line(id));
                 if last_ms >= since_ms && named.len() < WRITERS_NAMED_MAX && named.insert(line.clone()) {
                     self.remark(line);
                 }

@@ -6,7 +6,6 @@ use clap::Arg;
 
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::activity::Coverage;
-use kavka_shell::escapes::with_escapes;
 use kavka_shell::flags::value;
 use kavka_shell::table::aligned;
 use kavka_shell::{Call, ToolError, ToolResult, units};
@@ -35,7 +34,7 @@ pub(super) fn ago(at_ms: i64, now_ms: i64) -> String {
     format!("{} ago", units::duration(age))
 }
 
-/// Line ends are escaped too, so that no name can forge a row. The last column is never cut.
+/// The last column is never cut.
 pub(super) fn print_table<const N: usize>(
     call: &Call,
     titles: [&str; N],
@@ -44,7 +43,9 @@ pub(super) fn print_table<const N: usize>(
     let mut lines = vec![titles.map(str::to_owned)];
     for mut row in rows {
         for (index, cell) in row.iter_mut().enumerate() {
-            *cell = with_escapes(if cell.is_empty() { "-" } else { cell }, &[]);
+            if cell.is_empty() {
+                cell.push('-');
+            }
             if let Some((end, _)) = cell
                 .char_indices()
                 .nth(CELL_LETTERS_MAX)

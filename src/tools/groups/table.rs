@@ -6,7 +6,7 @@ use kavka_cluster_client::Node;
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_shell::java_style::joined;
-use kavka_shell::table::{java_length, padded};
+use kavka_shell::table::{cell_width, padded};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Column {
@@ -64,7 +64,7 @@ pub(super) fn table(columns: &[Column], rows: &[Value]) -> String {
     for row in &rows {
         for (index, column) in columns.iter().enumerate() {
             if column.grows {
-                widths[index] = widths[index].max(java_length(&row[index]));
+                widths[index] = widths[index].max(cell_width(&row[index]));
             }
         }
     }
@@ -84,7 +84,7 @@ pub(super) fn table(columns: &[Column], rows: &[Value]) -> String {
 pub(super) fn widest<'a>(texts: impl IntoIterator<Item = &'a String>, least: usize) -> usize {
     texts
         .into_iter()
-        .map(|text| java_length(text))
+        .map(|text| cell_width(text))
         .fold(least, usize::max)
 }
 

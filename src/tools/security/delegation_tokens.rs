@@ -16,6 +16,7 @@ use kavka_cluster_client::admin::tokens::IssuedToken;
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::{optional_value, switch, value};
 use kavka_shell::java_style::list;
+use kavka_shell::table::padded;
 use kavka_shell::{Call, Flags, Manner, Syntax, Tool, ToolError, ToolResult, fail, say};
 
 pub(super) const TOOL: Tool = Tool {
@@ -205,7 +206,7 @@ fn print_tokens(call: &Call, tokens: &[IssuedToken]) {
         let cells = cells
             .iter()
             .zip(COLUMN_WIDTHS)
-            .map(|(cell, width)| format!("{cell:<width$}"));
+            .map(|(cell, width)| padded(cell, width));
         say!(call, "\n{}", cells.collect::<Vec<_>>().join(" "));
     };
     print_row(HEADER);
