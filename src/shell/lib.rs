@@ -20,14 +20,14 @@
 //! table, units  columns of text; amounts of bytes, durations and counts
 //! ```
 
-/// Prints a line to a tool's stdout.
+/// Prints a line to a tool's stdout. The values in it cannot add lines: see [`Output::say`].
 #[macro_export]
 macro_rules! say {
     ($call:expr) => {
         $call.out.line("")
     };
-    ($call:expr, $($text:tt)*) => {
-        $call.out.line(&format!($($text)*))
+    ($call:expr, $template:literal $($values:tt)*) => {
+        $call.out.say($template, &format!($template $($values)*))
     };
 }
 

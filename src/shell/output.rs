@@ -72,6 +72,15 @@ impl Output {
         self.print(&format!("{text}\n"));
     }
 
+    /// Prints `text`, which was made from `template`. If that is one line, the line ends in its values are
+    /// escaped. A template of several lines, or one that is only `{}`, is for text that was laid out before.
+    pub fn say(&self, template: &str, text: &str) {
+        self.line(&match self.escapes {
+            true => with_lines_of(template, text),
+            false => text.to_owned(),
+        });
+    }
+
     /// Prints one document on one line.
     pub fn json(&self, document: &serde_json::Value) {
         self.raw(escaped(&format!("{document}\n"), self.is_hidden).as_bytes());
@@ -121,7 +130,7 @@ impl Output {
 
     /// For input that is not used, or that does something else than it seems to. The exit code stays.
     pub fn warn(&self, text: &str) {
-        self.note(&format!("Warning: {text}"));
+        self.note(&format!("Warning: {}", text.replace('\n', "\\n")));
     }
 
     /// For input that a change would pass over, so that it would not be the change that was meant. A command
@@ -170,6 +179,15 @@ impl Output {
     }
 }
 
+fn with_lines_of(template: &str, text: &str) -> String {
+    let words = template.trim_start_matches('\n');
+    if words == "{}" || words.contains('\n') {
+        return text.to_owned();
+    }
+    let (empty_lines, line) = text.split_at(template.len() - words.len());
+    empty_lines.to_owned() + &line.replace('\n', "\\n")
+}
+
 /// True after `2>&1`.
 fn is_stderr_stdout() -> bool {
     match (rustix::fs::fstat(io::stdout()), rustix::fs::fstat(io::stderr())) {
@@ -208,6 +226,12 @@ mod output_test {
             escaped("a\u{1b}[2J\u{9b}\r\tä\n", char::is_control),
             "a\\u001b[2J\\u009b\\u000d\tä\n"
         );
+    }
+
+    #[test]
+    fn value_adds_no_line_to_a_sentence() {
+        assert_eq!(with_lines_of("\n{name} is", "\n\na\nb is"), "\n\\na\\nb is");
+        assert_eq!(with_lines_of("All:\n{rows}", "All:\na\nb"), "All:\na\nb");
     }
 
     #[test]

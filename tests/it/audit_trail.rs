@@ -521,6 +521,37 @@ fn hostile_names_stay_text_and_repeats_are_summed_up() {
 }
 
 #[test]
+fn no_client_writes_a_line_of_the_log_or_of_a_table_and_no_url_shows_its_password() {
+    let node = Node::start(&[("group.initial.rebalance.delay.ms", "0")]);
+    let mut client = Client::connect(node.address());
+    let url = "https://me:confidential@127.0.0.1:1/?token=confidential";
+    set_configs(
+        &mut client,
+        4,
+        "",
+        &[("sasl.oauthbearer.token.endpoint.url", url)],
+    );
+    let changes = format!("{:?}", recent(&mut client, 1));
+    assert!(
+        changes.contains("https://[hidden]@127.0.0.1:1/?token=[hidden]"),
+        "{changes}"
+    );
+
+    wait_for_coordinator(&mut client);
+    let join = crate::groups::join_request("a\nforged", StrBytes::new());
+    wait_until("the group is formed", || client.call(3, &join).error_code == 0);
+    wait_until("the group is logged", || node.output().contains(r"a\nforged"));
+    let [list, table] =
+        ["consumer-groups --list", "groups --list"].map(|line| tool::run(node.address(), line).stdout);
+    for text in [node.output(), list, table] {
+        assert!(
+            text.contains(r"a\nforged") && !text.contains("\nforged") && !text.contains("confidential"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn flood_of_refusals_is_capped_and_hides_no_change() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit");

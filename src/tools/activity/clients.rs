@@ -9,7 +9,6 @@ use kavka_cluster_client::activity::Direction::{Reads, Writes};
 use kavka_cluster_client::activity::library_of;
 use kavka_concepts::activity::clients::{Application, ClientsQuestion, Traffic};
 use kavka_shell::connection::broker_flags;
-use kavka_shell::escapes::with_escapes;
 use kavka_shell::flags::{switch, value};
 use kavka_shell::units::{bytes, counted, listed};
 use kavka_shell::{Call, Syntax, Tool, ToolResult, say};
@@ -202,12 +201,7 @@ async fn list_idle_topics(call: &Call, since_ms: i64) -> ToolResult {
 async fn close(call: &Call) -> ToolResult {
     let user = principal(call.flags.required("user")?);
     let (count, coverage) = client(call)?.close_connections_of(user.clone()).await?;
-    say!(
-        call,
-        "Closed {} of {}.",
-        counted(count, "connection"),
-        with_escapes(&user, &[])
-    );
+    say!(call, "Closed {} of {user}.", counted(count, "connection"));
     if count > 0 {
         call.out
             .note("Clients connect again by themselves, unless their credentials were changed or deleted.");

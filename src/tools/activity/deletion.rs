@@ -6,7 +6,6 @@ use super::common::ago;
 use kavka_cluster_client::activity::{Direction, one_line};
 use kavka_cluster_client::{Cluster, internal_retention};
 use kavka_shell::Call;
-use kavka_shell::escapes::with_escapes;
 use kavka_shell::units::counted;
 
 /// A broker that is gone must not hold up the deletion for long.
@@ -43,7 +42,7 @@ pub(crate) async fn warn_of_users(call: &Call, cluster: &Cluster, topics: &[&str
             }
             let users = usage.users_of(topic, direction);
             for (id, last_ms) in users.iter().take(USERS_SHOWN_MAX) {
-                let (when, who) = (ago(*last_ms, usage.now_ms), with_escapes(&one_line(id), &[]));
+                let (when, who) = (ago(*last_ms, usage.now_ms), one_line(id));
                 call.out.warn(&format!("{topic} was {verb} {when} by {who}."));
             }
             if users.len() > USERS_SHOWN_MAX {

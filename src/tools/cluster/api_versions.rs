@@ -12,7 +12,7 @@ use kavka_protocol::messages::ApiVersionsResponse;
 use kavka_protocol::messages::api_versions_response::ApiVersion;
 use kavka_shell::connection::broker_flags;
 use kavka_shell::java_style::{DEFAULT_CAPACITY, java_hash, joined, sort_by_hash};
-use kavka_shell::{Call, Syntax, Tool, ToolResult, say};
+use kavka_shell::{Call, Syntax, Tool, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
     name: "broker-api-versions",
@@ -82,10 +82,9 @@ pub(super) fn print(call: &Call, answers: Vec<Answer>, error_text: fn(&ClusterEr
         };
         let Node { id, address, rack } = &node;
         let (host, port, rack) = (&address.host, address.port, rack.as_deref().unwrap_or("null"));
-        say!(
-            call,
+        call.out.line(&format!(
             "{host}:{port} (id: {id} rack: {rack} isFenced: false) -> {versions}"
-        );
+        ));
     }
     if call.out.is_json() {
         documents.stable_sort_by_key(|node| node["id"].as_i64());

@@ -13,7 +13,7 @@ use kavka_cluster_client::admin::groups::ListedGroup;
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::{switch, value};
 use kavka_shell::java_style::sort_as_java_hash_map;
-use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, misuse};
+use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, misuse, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "groups",
@@ -147,8 +147,7 @@ fn print_list(session: &Session<'_>, mut groups: Vec<ListedGroup>, has_columns: 
     if call.out.is_json() {
         session.print_json("groups", rows);
     } else if !has_columns {
-        call.out
-            .print(&names.flat_map(|name| [name, "\n"]).collect::<String>());
+        names.for_each(|name| say!(call, "{name}"));
     } else if kind == Kind::Consumer {
         let (least_width, padding) = (15, 10);
         let mut columns = vec![fixed("GROUP", "group", widest(names, least_width) + padding)];

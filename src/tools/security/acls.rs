@@ -303,7 +303,8 @@ fn narrowed<'a>(filter: AclFilter<'a>, acl: &'a AccessControlEntry) -> AclFilter
 
 /// Reading stdin blocks the async runtime, which is harmless because no request is under way.
 fn ask_to_confirm(call: &Call, question: &str) -> ToolResult<bool> {
-    say!(call, "Are you sure you want to {question}? (y/n)");
+    call.out
+        .line(&format!("Are you sure you want to {question}? (y/n)"));
     let mut answer = String::new();
     if std::io::stdin().read_line(&mut answer)? == 0 {
         fail!("stdin has ended without an answer. Add --force to remove without a question.");
