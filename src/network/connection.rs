@@ -6,7 +6,7 @@
 //! back while requests that have already arrived are handled, and then leave by one write.
 //!
 //! Connections take turns by time. A turn is one poll of the connection's task, and no request begins once it
-//! has lasted [`TURN_MAX`]. tokio's own budget is not enough, because it counts operations and not their cost.
+//! has lasted [`TURN_MAX`]. tokio's budget is not enough, because it counts operations and not their cost.
 //!
 //! A client that does not read its answers is not read from either. An idle connection holds no buffer.
 
