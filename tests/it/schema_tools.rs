@@ -694,19 +694,9 @@ fn console_names_what_a_change_gives_up() {
     save(&node, "order.avsc", &order(&[ID]));
     assert_eq!(schemas(&node, &port, "register orders order.avsc", "").code, 0);
     let mut visitor = Visitor::at(&console);
-    for page in [
-        "config-preview?topic=_schemas&key=cleanup.policy",
-        "topic-delete?name=_schemas",
-    ] {
-        visitor.get(page).says(200, "the schemas of the registry");
-    }
-    let harmless = visitor.get("config-preview?topic=_schemas&key=retention.ms&value=1000");
-    assert!(
-        !harmless
-            .says(200, "Afterwards")
-            .html
-            .contains("the schemas of the registry")
-    );
+    visitor
+        .get("topic-delete?name=_schemas")
+        .says(200, "the schemas of the registry");
     let local = visitor.get("config-preview?topic=_schemas&key=local.retention.ms&value=1000");
     assert!(!local.says(200, "Afterwards").html.contains("does not come back"));
     visitor

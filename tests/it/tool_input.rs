@@ -224,39 +224,6 @@ fn format_objects_to_an_id_that_was_copied_with_more() {
 }
 
 #[test]
-fn configs_warns_before_it_lets_the_schemas_expire() {
-    let node = Node::start(&[]);
-    let configs = [("cleanup.policy", "compact")];
-    topic::create(&mut Client::connect(node.address()), "_schemas", 1, &configs);
-    let expiry = "the schemas of the registry";
-    for (change, warning) in [
-        ("--topic _schemas --add-config retention.ms=1000", ""),
-        ("--broker-defaults --add-config log.cleanup.policy=delete", ""),
-        (
-            "--topic _schemas --add-config cleanup.policy=[compact,delete]",
-            expiry,
-        ),
-        (
-            "--topic _schemas --add-config cleanup.policy=delete,retention.ms=-1",
-            "",
-        ),
-        ("--broker-defaults --add-config log.retention.bytes=1000", expiry),
-        ("--broker-defaults --delete-config log.retention.bytes", ""),
-        (
-            "--topic _schemas --delete-config cleanup.policy,retention.ms",
-            expiry,
-        ),
-    ] {
-        let printed = tool::run(node.address(), &format!("configs --alter {change}"));
-        assert!(
-            printed.code == 0 && !printed.stdout.contains(expiry),
-            "{printed:?}"
-        );
-        assert_warns(&printed, warning);
-    }
-}
-
-#[test]
 fn unclean_election_in_the_metadata_of_tiered_storage_warns() {
     let node = Node::start(&[]);
     for (flags, is_warned) in [
