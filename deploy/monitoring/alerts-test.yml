@@ -570,7 +570,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: kavka, instance: a, kind: misdated_records, severity: warning}
             exp_annotations:
-              summary: a deletes records at once, because their timestamps lie in the 1970s.
+              summary: a has records whose timestamps lie in the 1970s.
       - {alertname: KavkaClockInDoubt, eval_time: 19m, exp_alerts: []}
       - alertname: KavkaClockInDoubt
         eval_time: 55m

@@ -244,7 +244,7 @@ groups:
         expr: kavka_node_troubles_present{kind="misdated_records"} > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} deletes records at once, because their timestamps lie in the 1970s."
+          summary: "{{ $labels.instance }} has records whose timestamps lie in the 1970s."
 
       - alert: KavkaClockInDoubt
         expr: kavka_node_troubles_present{kind="clock_in_doubt"} > 0
