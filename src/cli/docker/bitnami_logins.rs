@@ -3,8 +3,8 @@
 //! Clients may use every SASL listener but the controllers'. With PLAIN, the brokers' user is accepted only
 //! on the inter-broker listener, and the controllers' user only on the controllers' listener.
 //!
-//! A password that is not set is one that everybody knows. Once the operator has set any password, a node does
-//! not start with such a login.
+//! A password that is not set is one that everybody knows. Once the operator has set any password, a node
+//! does not start with such a login.
 
 use super::description::{Container, Description};
 use super::{Settings, bitnami};
@@ -163,7 +163,7 @@ pub(super) fn properties(
             let key = format!("{prefix}.{}.sasl.jaas.config", mechanism.to_lowercase());
             let is_provided = has_jaas_file || given.contains_key(&key);
             if !is_provided && let Some(entry) = jaas_entry(mechanism, sasl.own, &sasl.users) {
-                // The users of SCRAM are not in the entry, and the map may name listeners that the node lacks.
+                // The users of SCRAM are not in the entry, and the map may name unused listeners.
                 let start = format!("{listener}:");
                 if mechanism == "PLAIN" && bound.iter().any(|it| it.to_uppercase().starts_with(&start)) {
                     accepted.extend(&sasl.users);
