@@ -463,8 +463,10 @@ fn listeners_entry_wins_over_kafka_server_and_over_a_stored_line_unless_the_file
     let mut node = Node::start_through(vec!["env".to_owned(), options], &PLAIN_LISTENER);
     assert!(log_in(node.address(), "PLAIN", "general").is_none());
     let mut client = log_in(node.address(), "PLAIN", "listener").unwrap();
-    let mut is_stored = |password| store(&mut client, PLAIN_JAAS_KEY, &users_line(password));
-    assert!(is_stored("stored") && !is_stored("lacks quotes"));
+    // The broker refuses a line that it would ignore, but no broker checks what goes to a controller.
+    assert!(!store(&mut client, PLAIN_JAAS_KEY, &users_line("stored")));
+    let mut controller = Client::connect(node.controller_address());
+    assert!(store(&mut controller, PLAIN_JAAS_KEY, &users_line("stored")));
     node.kill();
     node.start_again();
     assert!(log_in(node.address(), "PLAIN", "listener").is_some());
@@ -477,7 +479,9 @@ fn listeners_entry_wins_over_kafka_server_and_over_a_stored_line_unless_the_file
     node.configure(&[(STORED_SETTINGS, "true")]);
     node.start_again();
     assert!(log_in(node.address(), "PLAIN", "listener").is_none());
-    assert!(log_in(node.address(), "PLAIN", "stored").is_some());
+    let mut client = log_in(node.address(), "PLAIN", "stored").unwrap();
+    let mut is_stored = |password| store(&mut client, PLAIN_JAAS_KEY, &users_line(password));
+    assert!(is_stored("other") && !is_stored("lacks quotes"));
 }
 
 #[test]
@@ -525,19 +529,34 @@ fn start_warns_once_of_a_pattern_that_may_not_mean_what_its_author_meant() {
     let node = plain_node(&[
         (
             "ssl.principal.mapping.rules",
-            "RULE:(a++)_ro/$1/,RULE:(a++)_ro/$1/L",
+            "RULE:([[:alpha:]])_ro/$1/,RULE:([[:alpha:]])_ro/$1/L",
         ),
         (
             "sasl.kerberos.principal.to.local.rules",
-            "RULE:[1:$1](b*+)s/[[:upper:]]//",
+            "RULE:[1:$1](b*)s/[[:upper:]]//",
         ),
     ]);
     wait_until("the start warns", || {
         let output = node.output();
-        ["(a++)_ro", "b*+", "[[:upper:]]"]
+        ["([[:alpha:]])_ro", "[[:upper:]]"]
             .map(|pattern| output.matches(&format!("The pattern {pattern} ")).count())
-            == [1; 3]
+            == [1; 2]
     });
+}
+
+#[test]
+fn possessive_pattern_that_may_match_a_stranger_stops_the_start() {
+    for (key, rule, pattern) in [
+        ("ssl.principal.mapping.rules", "RULE:(a++)_ro/$1/", "(a++)_ro"),
+        (
+            "sasl.kerberos.principal.to.local.rules",
+            "RULE:[1:$1](b*+)s/a//",
+            "b*+",
+        ),
+    ] {
+        let line = Refused::new(&[(key, rule)]).line();
+        assert!(line.contains(&format!("{pattern} has a possessive")), "{line}");
+    }
 }
 
 #[test]
