@@ -193,7 +193,9 @@ pub(super) async fn describe(call: &Call, cluster: &Cluster, entity: &Entity<'_>
         // The order is that of a Java `HashMap` whose capacity is `count`.
         let count = quotas.len();
         sort_by_hash(&mut quotas, count, |found| entity_hash(&found.entity));
-        call.out.print(&String::from_iter(quotas.iter().map(quotas_line)));
+        quotas
+            .iter()
+            .for_each(|it| say!(call, "Quota configs for {}", quotas_line(it)));
     }
     let mut users = Vec::new();
     // Only users have credentials, and the default user, whose name is empty, has none.
@@ -262,11 +264,7 @@ fn quotas_line(quotas: &EntityQuotas) -> String {
     let values = values
         .iter()
         .map(|(key, value)| format!("{key}={}", java_double(*value)));
-    format!(
-        "Quota configs for {} are {}\n",
-        joined(parts, ", "),
-        joined(values, ", ")
-    )
+    format!("{} are {}", joined(parts, ", "), joined(values, ", "))
 }
 
 fn quotas_json(quotas: &EntityQuotas) -> Value {

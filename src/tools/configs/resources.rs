@@ -16,7 +16,7 @@ use kavka_config::definition::ConfigDefinition;
 use kavka_config::describe::ConfigSource;
 use kavka_protocol::ErrorCode;
 use kavka_shell::java_style::{DEFAULT_CAPACITY, joined, sort_as_java_hash_map, sort_by_hash};
-use kavka_shell::{Call, Manner, ToolError, ToolResult, fail};
+use kavka_shell::{Call, Manner, ToolError, ToolResult, fail, say};
 
 /// The names in Java's admin client, by their numbers in DescribeConfigs.
 const SOURCES: [&str; 9] = [
@@ -124,8 +124,9 @@ pub(super) async fn describe(
                 "configs": Vec::from_iter(configs.iter().map(config_json)),
             }));
         } else {
-            call.out
-                .print(&String::from_iter(configs.iter().map(config_line)));
+            configs
+                .iter()
+                .for_each(|config| say!(call, "  {}", config_line(config)));
         }
     }
     if call.out.is_json() {
@@ -280,7 +281,7 @@ fn config_line(config: &ConfigEntry) -> String {
         format!("{}:{}={value}", source_name(synonym.source), synonym.name)
     });
     format!(
-        "  {}={} sensitive={} synonyms={{{}}}\n",
+        "{}={} sensitive={} synonyms={{{}}}",
         config.name,
         config.value.as_deref().unwrap_or("null"),
         config.is_sensitive,
