@@ -30,7 +30,6 @@ impl ControllerState {
 
 #[cfg(test)]
 mod fixed_partitions_test {
-    use super::*;
     use crate::test_support::Fixture;
 
     #[test]
