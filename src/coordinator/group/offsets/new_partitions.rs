@@ -123,9 +123,12 @@ impl GroupShard {
         };
         // Members that subscribe may commit only where they have read records. Those that assign partitions
         // themselves show only by their offsets that they read all.
-        let offsets = self.offsets_on(&group_id, topic);
-        let reads_all = matches!(&*group.protocol_type(), "consumer" | "streams")
-            || offsets.filter(|(key, _)| key.partition < known).count() == known as usize;
+        let earlier = self
+            .offsets_on(&group_id, topic)
+            .filter(|(key, _)| key.partition < known)
+            .count();
+        let reads_all =
+            matches!(&*group.protocol_type(), "consumer" | "streams") || earlier == known as usize;
         if reads_all && group.has_offsets() && !self.is_being_filled(topic) {
             let owed = self
                 .owed_starts
