@@ -446,6 +446,8 @@ fn changed_topics_reach_the_group_with_its_next_heartbeat() {
     fixture.topic("one", 1, 2);
     assert_eq!(fixture.epochs().0, 2);
     assert_eq!(fixture.beats(&request("a", 2)), (3, Some(vec![(1, vec![0, 1])])));
+    // The new partition gets its start.
+    fixture.sleep(0);
     let before = fixture.log.len();
     fixture.topic("other", 9, 2);
     fixture.sleep(1000);
