@@ -430,6 +430,25 @@ fn retention_by_time_removes_old_segments_the_active_one_too() {
 }
 
 #[test]
+fn retention_of_misdated_records_counts_from_their_file() {
+    const DAY_MS: i64 = 86_400_000;
+    // In the last case, a right timestamp must not take the later records with it.
+    for timestamps in [&[NOW / 1000][..], &[0], &[NOW - 2 * DAY_MS, NOW / 1000]] {
+        let fixture = fixture(&[("retention.ms", &DAY_MS.to_string())]);
+        fixture.disk.set_now_ms(NOW);
+        for timestamp in timestamps {
+            fixture.append(&batch(1, 10, *timestamp));
+        }
+        assert_eq!(
+            fixture.log.outline().unwrap().segments[0].largest_timestamp_ms,
+            NOW
+        );
+        assert_eq!(fixture.log.delete_old_segments(NOW + DAY_MS).unwrap(), 0);
+        assert_eq!(fixture.log.delete_old_segments(NOW + DAY_MS + 1).unwrap(), 1);
+    }
+}
+
+#[test]
 fn retention_by_size_leaves_at_least_that_much_and_nothing_above_the_high_watermark_goes() {
     let fixture = fixture(&[
         ("internal.segment.bytes", "900"),

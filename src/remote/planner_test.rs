@@ -206,6 +206,20 @@ fn retention_passes_what_was_never_copied_but_not_the_high_watermark() {
 }
 
 #[test]
+fn misdated_remote_segment_is_as_old_as_its_upload() {
+    const HOUR_MS: i64 = 3_600_000;
+    let mut it = Fixture::new(0, &[100, 100], &[(0, 0)]);
+    // Its largest timestamp is 99, and its upload began at 0.
+    it.finished(0..100);
+    let retention = Retention {
+        ms: HOUR_MS,
+        bytes: -1,
+    };
+    let start_at = |now_ms| it.ask(|situation| Situation { now_ms, ..situation }.log_start_offset(retention));
+    assert_eq!([HOUR_MS, HOUR_MS + 1].map(start_at), [0, 100]);
+}
+
+#[test]
 fn stale_start_rises_only_with_a_second_witness() {
     let mut it = Fixture::new(0, &[300, 310], &[(0, 0)]);
     assert_eq!(it.start(FOREVER), 0, "the catalog may have lost its records");
