@@ -51,7 +51,7 @@ pub(super) async fn missing_authorizer(
     if authorizer_config::is_enabled(config) || config.get(UNENFORCED_ALLOWED) == Ok(true) {
         return Ok(None);
     }
-    // No ACL has the empty principal, so the answer is short. Even a denial shows that there is an authorizer.
+    // No ACL has the empty principal, so the answer is short. A denial shows an authorizer too.
     let request = DescribeAclsRequest::default()
         .with_resource_type_filter(ANY)
         .with_pattern_type_filter(ANY)

@@ -30,7 +30,7 @@ fn assert_restart_check_names(node: &Node, id: i32, words: &str) {
         node.address(),
         &format!("restart-check --node {id} --accept-no-spare"),
     );
-    assert!(printed.stdout.contains(words), "{}", printed.stdout);
+    assert!(printed.stderr.contains(words), "{}", printed.stderr);
 }
 
 #[test]
