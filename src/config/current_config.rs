@@ -33,13 +33,17 @@ impl CurrentConfig {
     }
 
     /// Applies the stored dynamic configs. Returns the new configuration and the keys that it had to leave
-    /// out.
+    /// out. `inherited_retention_ms` counts as a line of the file.
     pub fn update(
         &self,
+        inherited_retention_ms: Option<i64>,
         cluster_default: &BTreeMap<String, String>,
         own: &BTreeMap<String, String>,
     ) -> (Arc<KafkaConfig>, Vec<LeftOut>) {
-        let effective = dynamic_config::effective(&self.file, cluster_default, own);
+        let completed = inherited_retention_ms
+            .and_then(|ms| self.file.with_line("log.retention.ms", ms.to_string()).ok());
+        let file = completed.as_ref().unwrap_or(&self.file);
+        let effective = dynamic_config::effective(file, cluster_default, own);
         let changed = Arc::new(effective.config);
         self.current.store(changed.clone());
         (changed, effective.left_out)

@@ -399,6 +399,16 @@ impl KafkaConfig {
         })
     }
 
+    /// The configuration that the file would give with one more line.
+    pub(super) fn with_line(&self, key: &str, text: String) -> Result<Self, ConfigError> {
+        let mut file = self.sources.file.clone();
+        file.insert(key.to_owned(), text);
+        Self::from_sources(Sources {
+            file,
+            ..Sources::default()
+        })
+    }
+
     fn from_sources(sources: Sources) -> Result<Self, ConfigError> {
         let mut config = Self::with_plain_fields(sources)?;
         config.derive_fields()?;

@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | the whole | `image`, `delta`; `image_records` turns an image back into records |
 //! | its parts | `cluster`, `topics`, `partition`, `configs`, `features`, `acls` and the like |
+//! | what kavka keeps beside Kafka's state | `notes`; `retention_of_brokers` compares the brokers by them |
 //! | from raft to the node | `loader`, `batch_loader`, `cache`, `publisher` |
 //! | a broker's registration and heartbeats | `lifecycle/` |
 //! | what a broker without new metadata learns from other brokers | `hearsay/` |
@@ -38,9 +39,13 @@ pub mod metadata_version {
     //! The levels of `metadata.version`.
     pub use kavka_concepts::metadata_version::*;
 }
+#[doc(hidden)]
+pub mod notes;
 pub mod partition;
 pub mod producer_ids;
 pub mod publisher;
+#[doc(hidden)]
+pub mod retention_of_brokers;
 pub mod scram;
 pub mod shared_map {
     //! The map that images are made of.

@@ -14,7 +14,7 @@ use super::log_tasks::log_cleaner_config;
 use kavka_config::{CurrentConfig, KafkaConfig};
 use kavka_coordinator::group::GroupCoordinatorService;
 use kavka_log::LogManager;
-use kavka_metadata::{ConfigResource, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_metadata::{ConfigResource, MetadataDelta, MetadataImage, MetadataPublisher, retention_of_brokers};
 use kavka_network::ConnectionLimits;
 use kavka_replica::ReplicaManager;
 use kavka_telemetry::complaints::Cause;
@@ -91,12 +91,16 @@ impl MetadataPublisher for DynamicConfigPublisher {
         let own_resource = ConfigResource::broker(self.current.file().node_id);
         let default_resource = ConfigResource::broker_default();
         let changed = delta.changed_configs();
-        if !changed.contains(&own_resource) && !changed.contains(&default_resource) {
+        let inherited_in = |image: &MetadataImage| {
+            retention_of_brokers::inherited_ms(self.current.file(), image).map(|(ms, _)| ms)
+        };
+        let inherits_anew = !changed.is_empty() && inherited_in(image) != inherited_in(delta.previous());
+        if !changed.contains(&own_resource) && !changed.contains(&default_resource) && !inherits_anew {
             return;
         }
         let [cluster_default, own] = stored_configs(image, self.current.file().node_id);
         let before = self.current.load();
-        let (now, left_out) = self.current.update(cluster_default, own);
+        let (now, left_out) = self.current.update(inherited_in(image), cluster_default, own);
         static LEFT_OUT: Cause = Cause::new();
         LEFT_OUT.end();
         if !left_out.is_empty() {

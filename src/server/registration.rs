@@ -103,6 +103,7 @@ pub(super) fn of_broker(
         session_timeout_ms: i64::from(config.broker_session_timeout_ms)
             .max(2 * i64::from(config.broker_heartbeat_interval_ms)),
         initial_registration_timeout_ms: config.initial_broker_registration_timeout_ms.into(),
+        file_summary: kavka_metadata::notes::summarize(config).into(),
     }
 }
 

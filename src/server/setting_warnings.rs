@@ -14,7 +14,9 @@ use kavka_config::describe::ConfigSource;
 use kavka_config::group_config::validate_group_config;
 use kavka_config::warnings::{roles, stored};
 use kavka_config::{CurrentConfig, KafkaConfig};
-use kavka_metadata::{ConfigResourceType, MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_metadata::{
+    ConfigResourceType, MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher, retention_of_brokers,
+};
 use kavka_protocol::messages::DescribeConfigsRequest;
 use kavka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kavka_telemetry::complaints::Cause;
@@ -55,7 +57,8 @@ impl MetadataPublisher for SettingWarnings {
             || changed
                 .iter()
                 .any(|it| it.resource_type == ConfigResourceType::Broker);
-        if must_compare || !changed.is_empty() {
+        let has_other_brokers = delta.previous().cluster.brokers.len() != image.cluster.brokers.len();
+        if must_compare || has_other_brokers || !changed.is_empty() {
             self.changes
                 .send_modify(|count| *count += u64::from(must_compare));
         }
@@ -87,6 +90,13 @@ async fn run(
         must_ask_again = compared_at != Some(count);
         let mut warnings = of_roles.clone();
         warnings.extend(sasl::warnings_of_stored_settings(current.file(), &config));
+        if config.is_broker() {
+            warnings.extend(retention_of_brokers::warnings(
+                current.file(),
+                &config,
+                &metadata.image(),
+            ));
+        }
         warnings.extend_from_slice(&of_resources);
         warnings.extend(stored::of_node(current.file(), &config));
         if warnings.len() > WARNINGS_MAX {

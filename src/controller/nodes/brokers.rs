@@ -18,11 +18,12 @@ use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::ids::uuid_text;
 use kavka_metadata::metadata_version::{KRAFT_VERSION, MetadataVersion};
 use kavka_metadata::partition::directory_id;
-use kavka_metadata::{BrokerRegistration, VersionRange};
+use kavka_metadata::{BrokerRegistration, VersionRange, notes};
 use kavka_protocol::messages::broker_registration_request::Feature;
 use kavka_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
+use kavka_protocol::private_tags::FILE_SUMMARY_TAG;
 use kavka_protocol::records::metadata::register_broker_record::{BrokerEndpoint, BrokerFeature};
 use kavka_protocol::records::metadata::{RegisterBrokerRecord, UnregisterBrokerRecord};
 use kavka_protocol::{ApiError, ErrorCode};
@@ -259,6 +260,14 @@ impl ControllerState {
             }
         }
         self.change_directories(broker, request, &mut records);
+        // A sole broker has no other to agree with.
+        if self.image().cluster.brokers.len() > 1 {
+            let summary = request
+                .unknown_tagged_fields
+                .get(&FILE_SUMMARY_TAG)
+                .map(|it| &it[..]);
+            records.extend(notes::change_of_summary(self.image(), broker_id, summary));
+        }
         let mut effects = vec![ControllerEffect::Touch {
             broker_id,
             fenced: next.is_fenced(),

@@ -19,6 +19,7 @@ use kavka_protocol::messages::broker_registration_request::{Feature, Listener};
 use kavka_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerId, BrokerRegistrationRequest,
 };
+use kavka_protocol::private_tags::FILE_SUMMARY_TAG;
 use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 /// The numbers are those of Kafka's `BrokerState` metric.
@@ -59,6 +60,8 @@ pub struct BrokerLifecycleConfig {
     pub heartbeat_interval_ms: i64,
     pub session_timeout_ms: i64,
     pub initial_registration_timeout_ms: i64,
+    /// What `notes::summarize` makes of the broker's file.
+    pub file_summary: bytes::Bytes,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -224,7 +227,7 @@ impl BrokerLifecycle {
             want_shut_down: self.state == BrokerState::PendingControlledShutdown,
             offline_log_dirs: self.offline_log_dirs.clone(),
             cordoned_log_dirs: Some(self.cordoned_log_dirs.clone()),
-            ..BrokerHeartbeatRequest::default()
+            unknown_tagged_fields: [(FILE_SUMMARY_TAG, self.config.file_summary.clone())].into(),
         }
     }
 

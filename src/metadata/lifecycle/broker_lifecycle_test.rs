@@ -26,6 +26,7 @@ fn config() -> BrokerLifecycleConfig {
         heartbeat_interval_ms: 2000,
         session_timeout_ms: 9000,
         initial_registration_timeout_ms: 60_000,
+        file_summary: Default::default(),
     }
 }
 

@@ -116,3 +116,30 @@ fn capped_config_of_a_group_and_unknown_codec_are_named() {
     assert_named(&node, "share.delivery.count.limit must be in the range 2 to 6");
     assert_named(&node, "none of the codecs");
 }
+
+#[test]
+fn broker_without_a_retention_takes_that_of_another_and_a_shorter_one_is_named() {
+    let mut cluster = Cluster::formatted(&[(1, "broker,controller"), (2, "broker"), (3, "broker")], &[]);
+    cluster.node(1).configure(&[("log.retention.hours", "8760")]);
+    cluster.node(3).configure(&[("log.retention.hours", "168")]);
+    let mut cluster = cluster.started();
+    assert_named(
+        cluster.node(2),
+        "takes log.retention.ms=31536000000 from broker 1",
+    );
+    assert_named(cluster.node(3), "so it deletes records that broker 1 keeps");
+    let operator = Operator::at(cluster.node(1));
+    let described = operator.run("configs", "--describe --broker 2 --all");
+    assert!(
+        described.contains(" log.retention.ms=31536000000 "),
+        "{described}"
+    );
+    operator.run(
+        "configs",
+        "--alter --broker-defaults --add-config log.retention.ms=86400000",
+    );
+    operator.waits_for("the end of the warnings", |_, document| {
+        let text = document.to_string();
+        (!text.contains("from broker 1") && !text.contains("broker 1 keeps")).then_some(())
+    });
+}

@@ -1,0 +1,93 @@
+//! The *notes*: facts that kavka keeps in the metadata log, and for which Kafka has no record. Pure.
+//!
+//! They are the configs of the broker -1. No node has that id, and no request may name it. So Apache Kafka and
+//! older versions of kavka keep the notes, but neither apply nor show them.
+//!
+//! A broker's *summary* has the defaults of topics that its file sets, as in `a=1;b=2`. Each heartbeat carries
+//! it, and the controller notes it, because no node can read the file of another.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use crate::{ConfigResource, MetadataImage};
+use kavka_config::KafkaConfig;
+use kavka_protocol::StrBytes;
+use kavka_protocol::records::metadata::ConfigRecord;
+use kavka_raft::VersionedRecord;
+
+pub const REPLICATION_FACTOR: &str = "default.replication.factor";
+pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+pub(crate) const RETENTION_MS: &str = "log.retention.ms";
+pub(crate) const RETENTION_BYTES: &str = "log.retention.bytes";
+pub(crate) const CLEANUP_POLICY: &str = "log.cleanup.policy";
+
+/// The broker's id follows.
+const SUMMARY_PREFIX: &str = "kavka.summary.of.broker.";
+const SUMMARY_BYTES_MAX: usize = 1000;
+
+fn resource() -> ConfigResource {
+    ConfigResource::broker(-1)
+}
+
+pub fn all(image: &MetadataImage) -> &BTreeMap<String, String> {
+    static NONE: BTreeMap<String, String> = BTreeMap::new();
+    image.configs.get(&resource()).map_or(&NONE, |notes| notes)
+}
+
+/// The record that gives the note this value, unless it has it already. `None` removes the note.
+pub fn change(image: &MetadataImage, key: &str, value: Option<&str>) -> Option<VersionedRecord> {
+    (all(image).get(key).map(String::as_str) != value).then(|| config_record(&resource(), key, value))
+}
+
+pub fn config_record(resource: &ConfigResource, key: &str, value: Option<&str>) -> VersionedRecord {
+    let text = |text: &str| StrBytes::from_string(text.to_owned());
+    let record = ConfigRecord {
+        resource_type: resource.resource_type.id(),
+        resource_name: text(&resource.name),
+        name: text(key),
+        value: value.map(text),
+        ..ConfigRecord::default()
+    };
+    (record.into(), 0)
+}
+
+/// True if the file sets a retention by time, in any unit.
+pub(crate) fn sets_retention_time(file: &KafkaConfig) -> bool {
+    let keys = [RETENTION_MS, "log.retention.minutes", "log.retention.hours"];
+    keys.iter().any(|key| file.original(key).is_some())
+}
+
+pub fn summarize(file: &KafkaConfig) -> String {
+    let log = &file.log_config;
+    let values = [
+        (REPLICATION_FACTOR, file.default_replication_factor.to_string()),
+        (MIN_INSYNC_REPLICAS, file.min_insync_replicas.to_string()),
+        (RETENTION_MS, log.retention_ms.to_string()),
+        (RETENTION_BYTES, log.retention_bytes.to_string()),
+        (CLEANUP_POLICY, log.cleanup_policy.join(",")),
+    ];
+    let set = values.iter().filter(|(key, _)| match *key {
+        RETENTION_MS => sets_retention_time(file),
+        _ => file.original(key).is_some(),
+    });
+    Vec::from_iter(set.map(|(key, value)| format!("{key}={value}"))).join(";")
+}
+
+/// The record for the summary in a heartbeat. Apache Kafka and older versions of kavka send none.
+pub fn change_of_summary(image: &MetadataImage, id: i32, sent: Option<&[u8]>) -> Option<VersionedRecord> {
+    let sent = sent.filter(|bytes| bytes.len() <= SUMMARY_BYTES_MAX);
+    let summary = sent.and_then(|bytes| str::from_utf8(bytes).ok());
+    change(image, &format!("{SUMMARY_PREFIX}{id}"), summary)
+}
+
+/// Each broker's id with its summary. Those of unregistered brokers are among them.
+pub fn summaries(image: &MetadataImage) -> impl Iterator<Item = (i32, &str)> {
+    let from_first = all(image).range(SUMMARY_PREFIX.to_owned()..);
+    from_first
+        .map_while(|(key, summary)| Some((key.strip_prefix(SUMMARY_PREFIX)?.parse().ok()?, summary.as_str())))
+}
+
+pub fn value_in<T: FromStr>(summary: &str, key: &str) -> Option<T> {
+    let mut entries = summary.split(';').filter_map(|entry| entry.split_once('='));
+    entries.find(|(name, _)| *name == key)?.1.parse().ok()
+}
