@@ -45,6 +45,8 @@ TEST_PROPERTIES: Mapping[str, object] = {
     "group.consumer.heartbeat.interval.ms": 500,
     "log.cleaner.dedupe.buffer.size": 4 << 20,
 }
+# With these, kavka gives new topics what Apache Kafka gives them by default.
+KAFKAS_REPLICATION: Mapping[str, object] = {"default.replication.factor": 1, "min.insync.replicas": 1}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -506,6 +508,8 @@ class Cluster:
         else:
             addresses = (each.controller_address for each in self.controllers)
             config["controller.quorum.bootstrap.servers"] = ",".join(addresses)
+        if node.is_controller and len(self.brokers) != 1:
+            config |= KAFKAS_REPLICATION
         config |= self.properties | node.properties
         lines = (f"{key}={value}\n" for key, value in config.items() if value is not None)
         node.config_path.write_text("".join(lines))
@@ -515,7 +519,10 @@ def uniform_cluster(
     kind: Kind, size: int, properties: Mapping[str, object] | None = None, directory: Path | None = None
 ) -> Cluster:
     """Nodes of one kind with both roles. New topics have a replica on each of them."""
-    replication = {"default.replication.factor": size, "min.insync.replicas": min(2, size)}
+    replication: dict[str, object] = {"default.replication.factor": size, "min.insync.replicas": min(2, size)}
+    if kind == KAVKA and size == 3:
+        # These are kavka's defaults, so the stock clients meet them as users do.
+        replication = dict.fromkeys(replication)
     nodes = [Node(node_id, kind) for node_id in range(1, size + 1)]
     return Cluster(
         nodes, properties={**TEST_PROPERTIES, **replication, **(properties or {})}, directory=directory

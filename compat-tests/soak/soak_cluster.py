@@ -35,6 +35,7 @@ TOOTH_MS = 10_000
 PROPERTIES: Mapping[str, object] = {
     **tiering.QUICK,
     **share_groups.properties(3),
+    "default.replication.factor": None,
     "min.insync.replicas": 2,
     "auto.create.topics.enable": "false",
     # Logs

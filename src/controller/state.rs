@@ -163,6 +163,8 @@ pub struct ControllerState {
     uncommitted: VecDeque<Replayed>,
     /// `None` on a standby.
     pub(super) heartbeats: Option<Heartbeats>,
+    /// When this controller last became active.
+    pub(super) activated_ms: MonotonicMs,
     /// What brokers have reported of their logs of partitions without a leader, so that the best is elected.
     pub(super) log_reports: LogReports,
 }
@@ -184,6 +186,7 @@ impl ControllerState {
             committed_offset: -1,
             uncommitted: VecDeque::new(),
             heartbeats: None,
+            activated_ms: MonotonicMs::START,
             log_reports: LogReports::default(),
         }
     }
@@ -266,6 +269,7 @@ impl ControllerState {
             }
         }
         self.heartbeats = Some(heartbeats);
+        self.activated_ms = now_ms;
     }
 
     /// Makes this controller a standby and drops the records that are not committed.

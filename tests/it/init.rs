@@ -257,7 +257,17 @@ fn layouts_get_their_roles_ports_and_replicas() {
             desk.setting(1, "controller.quorum.bootstrap.servers"),
             controllers
         );
-        assert_eq!(desk.setting(1, "default.replication.factor"), replicas);
+        // A small cluster chooses nothing for its users' topics, so that it can grow.
+        let file = desk.read("c/node-1/server.properties");
+        for line in ["\ndefault.replication.factor=", "\nmin.insync.replicas="] {
+            assert_eq!(file.contains(line), replicas == "3", "{file}");
+        }
+        let topics = if replicas == "3" {
+            "default"
+        } else {
+            "offsets.topic"
+        };
+        assert_eq!(desk.setting(1, &format!("{topics}.replication.factor")), replicas);
     }
 }
 

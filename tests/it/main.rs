@@ -21,6 +21,7 @@ mod configs;
 mod coordinators;
 mod copy_append;
 mod cordons;
+mod default_replication;
 mod diagnosis;
 mod docker_run;
 mod embedded;

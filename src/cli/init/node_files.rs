@@ -186,7 +186,6 @@ kavka.console.broker.listener.name=EXTERNAL
 }
 
 fn topics(replicas: usize) -> String {
-    let minimum = if replicas < 3 { 1 } else { 2 };
     // A prefix such as `__*` would also lock the topics of Debezium and Cruise Control.
     let protected = GUARDED.map(|(name, _)| name).join(",");
     let mut text = format!(
@@ -194,18 +193,22 @@ fn topics(replicas: usize) -> String {
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:admin;User:kavka-node
 kavka.protected.topics={protected},{REMOTE_LOG_METADATA_TOPIC}
-
-# The internal topics get these numbers too. Once the cluster has run, only `kavka configs` changes the minimum.
-default.replication.factor={replicas}
-min.insync.replicas={minimum}
 "
     );
-    // Kafka's defaults for the internal topics are three replicas with a minimum of two.
-    if replicas < 3 {
-        text += &format!("offsets.topic.replication.factor={replicas}\n");
-        for topic in ["transaction.state.log", "share.coordinator.state.topic"] {
-            text += &format!("{topic}.replication.factor={replicas}\n{topic}.min.isr={minimum}\n");
-        }
+    if replicas >= 3 {
+        return text
+            + "
+# Once the cluster has run, only `kavka configs` changes the minimum.
+default.replication.factor=3
+min.insync.replicas=2
+";
+    }
+    // The keys above are left out, so that new topics get more replicas when the cluster grows.
+    text += &format!(
+        "\n# By default, the internal topics would need three brokers.\noffsets.topic.replication.factor={replicas}\n"
+    );
+    for topic in ["transaction.state.log", "share.coordinator.state.topic"] {
+        text += &format!("{topic}.replication.factor={replicas}\n{topic}.min.isr=1\n");
     }
     text
 }

@@ -19,7 +19,7 @@ pub(super) struct Roster {
     pub(super) cluster_id: String,
     pub(super) node_password: String,
     pub(super) admin_password: String,
-    /// Nodes that are added get the same default as the first ones.
+    /// The replicas of the internal topics. Nodes that are added get the same number as the first ones.
     pub(super) replicas: usize,
     /// The certificates that clients trust, as PEM.
     pub(super) external_authorities: String,

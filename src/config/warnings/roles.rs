@@ -100,7 +100,9 @@ pub fn compared(config: &KafkaConfig, of_controller: &BTreeMap<String, String>) 
     let mut warnings = Vec::new();
     for (key, text) in controller_keys_in(config) {
         let deciding = of_controller.get(key.name).map(String::as_str).or(key.default);
-        if !is_same(key, text, deciding) {
+        // A controller without this key goes by the files of the brokers.
+        let is_followed = key.name == "default.replication.factor" && !of_controller.contains_key(key.name);
+        if !is_same(key, text, deciding) && !is_followed {
             let exception = match key.name {
                 _ if !config.is_broker() => "",
                 SESSION_TIMEOUT => " when it fences brokers",

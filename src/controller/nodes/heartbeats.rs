@@ -88,6 +88,8 @@ pub struct Heartbeats {
     brokers: BTreeMap<i32, BrokerHeartbeatState>,
     /// The epoch is part of the key, so that an old process cannot keep a newer one's session alive.
     sessions: BTreeMap<BrokerIdAndEpoch, BrokerSession>,
+    /// Unlike a session, this outlasts the fencing of its broker.
+    last_contacts_ms: BTreeMap<i32, MonotonicMs>,
 }
 
 impl Heartbeats {
@@ -96,6 +98,7 @@ impl Heartbeats {
             session_timeout_ms,
             brokers: BTreeMap::new(),
             sessions: BTreeMap::new(),
+            last_contacts_ms: BTreeMap::new(),
         }
     }
 
@@ -112,6 +115,7 @@ impl Heartbeats {
     /// Forgets a broker. Of its sessions, only those that were found dead end here. The others expire.
     pub fn remove(&mut self, broker_id: i32) {
         self.brokers.remove(&broker_id);
+        self.last_contacts_ms.remove(&broker_id);
         self.sessions.retain(|(id, _), session| {
             let ends = *id == broker_id && session.death.is_some();
             !ends
@@ -157,6 +161,13 @@ impl Heartbeats {
     pub fn update_contact_time(&mut self, broker_id: i32, broker_epoch: i64, now_ms: MonotonicMs) {
         self.set_session((broker_id, broker_epoch), now_ms, SessionConnection::Open);
         self.note_life(broker_id);
+        if self.brokers.contains_key(&broker_id) {
+            self.last_contacts_ms.insert(broker_id, now_ms);
+        }
+    }
+
+    pub(crate) fn last_contact_ms(&self, broker_id: i32) -> Option<MonotonicMs> {
+        self.last_contacts_ms.get(&broker_id).copied()
     }
 
     /// Counts a fetch of the metadata log as a sign of life, but only while the broker's latest session is

@@ -4,13 +4,13 @@
 //! controller left open is aborted. The number beside a record is its version.
 
 use crate::state::{ControllerResult, ControllerState};
+use kavka_metadata::image_records;
 use kavka_metadata::metadata_version::{
     ELIGIBLE_LEADER_REPLICAS_VERSION, MetadataVersion, MetadataVersionTooOld,
 };
-use kavka_metadata::{ConfigResourceType, image_records};
 use kavka_protocol::StrBytes;
 use kavka_protocol::records::metadata::{
-    AbortTransactionRecord, BeginTransactionRecord, ConfigRecord, EndTransactionRecord, MetadataRecord,
+    AbortTransactionRecord, BeginTransactionRecord, EndTransactionRecord, MetadataRecord,
 };
 use kavka_raft::VersionedRecord;
 
@@ -94,16 +94,8 @@ impl ControllerState {
         records.extend(bootstrap);
         if elr_level > 0 {
             // Eligible leader replicas are only safe if all brokers use the same minimum. So it becomes a
-            // default of the cluster, for which the empty name stands.
-            let minimum = self.static_config().min_insync_replicas.to_string();
-            let record = ConfigRecord {
-                resource_type: ConfigResourceType::Broker.id(),
-                resource_name: StrBytes::new(),
-                name: StrBytes::from_static_str("min.insync.replicas"),
-                value: Some(StrBytes::from_string(minimum)),
-                ..ConfigRecord::default()
-            };
-            records.push((record.into(), 0));
+            // default of the cluster.
+            records.extend(self.store_own_minimum());
         }
         if in_transaction {
             records.push((EndTransactionRecord::default().into(), 0));

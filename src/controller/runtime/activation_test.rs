@@ -8,7 +8,7 @@ fn activation(fixture: &Fixture, bootstrap: &[kavka_raft::VersionedRecord]) -> C
 
 #[test]
 fn empty_log_gets_the_bootstrap_records_in_a_transaction_and_the_clusters_minimum() {
-    let fixture = Fixture::with_features(&[("min.insync.replicas", "1")], vec![]);
+    let fixture = Fixture::with_features(&[], vec![]);
     let bootstrap = [
         feature_level("metadata.version", 33),
         feature_level("eligible.leader.replicas.version", 1),

@@ -120,6 +120,8 @@ enum PeriodicTask {
     UncleanElections,
     PreferredElections,
     RemoveExpiredTokens,
+    /// Sets the `min.insync.replicas` of the topics that were created with too few replicas in sync for it.
+    SetDueMinimums,
     /// Warns of the partitions that stay without a leader because they wait for a replica. Before that, it
     /// forgets the outdated reports about the replicas' logs.
     WarnOfWaits,
@@ -366,8 +368,8 @@ impl ControllerWorker {
 
     fn activate(&mut self, epoch: i32) {
         use PeriodicTask::{
-            FenceExpiredBrokers, PreferredElections, RemoveExpiredTokens, UncleanElections, WarnOfWaits,
-            WriteNoOp,
+            FenceExpiredBrokers, PreferredElections, RemoveExpiredTokens, SetDueMinimums, UncleanElections,
+            WarnOfWaits, WriteNoOp,
         };
         info!(epoch, "controller: this node is the active controller");
         let now_ms = self.clock.monotonic_ms();
@@ -384,6 +386,7 @@ impl ControllerWorker {
             PreferredElections,
             RemoveExpiredTokens,
             WarnOfWaits,
+            SetDueMinimums,
         ]
         .map(|task| (now_ms.saturating_add(self.interval_ms(task)), task))
         .to_vec();
@@ -551,7 +554,7 @@ impl ControllerWorker {
                 .leader_imbalance_check_interval_seconds
                 .saturating_mul(1000),
             PeriodicTask::RemoveExpiredTokens => config.delegation_token_expiry_check_interval_ms,
-            PeriodicTask::WarnOfWaits => WAIT_CHECK_INTERVAL_MS,
+            PeriodicTask::WarnOfWaits | PeriodicTask::SetDueMinimums => WAIT_CHECK_INTERVAL_MS,
         }
     }
 
@@ -598,6 +601,7 @@ impl ControllerWorker {
                 .state
                 .expired_token_removals(self.clock.expiry_ms())
                 .collect(),
+            PeriodicTask::SetDueMinimums => self.state.due_minimums(),
             PeriodicTask::WarnOfWaits => {
                 self.state.forget_outdated_log_reports();
                 if let Some(warning) = self.wait_warnings.next(now_ms, &self.state) {
@@ -606,8 +610,8 @@ impl ControllerWorker {
                 return interval_ms;
             }
         };
-        // After a full round, more elections may be due. Token removals have no rounds, but if their number
-        // happens to be the same, the early next run does no harm.
+        // After a full round, more elections may be due. The other tasks have no rounds, but if their
+        // number happens to be the same, the early next run does no harm.
         let is_full_round = records.len() == ELECTIONS_PER_ROUND_MAX;
         match self.write(ControllerResult::of(records, ())) {
             Ok(()) if is_full_round => ELECTION_ROUND_PAUSE_MS,

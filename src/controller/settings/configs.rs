@@ -16,12 +16,12 @@ use kavka_config::protected_topics::{self, PROTECTED_TOPICS};
 use kavka_config::topic_config::validate_topic_config;
 use kavka_config::value::split_at_commas;
 use kavka_config::{ConfigDefinition, ConfigError, ConfigType};
+use kavka_metadata::notes::MIN_INSYNC_REPLICAS;
 use kavka_metadata::{ConfigResource, ConfigResourceType};
 use kavka_protocol::records::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord};
 use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_raft::VersionedRecord;
 
-const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 /// The length is counted in UTF-16 units, as in Java.
 const VALUE_LENGTH_MAX: usize = 32_767;
@@ -116,6 +116,11 @@ impl ControllerState {
             match changes.and_then(|changes| protection.admit(alteration).map(|()| changes)) {
                 Ok(changes) => {
                     for change in changes {
+                        if change.name == MIN_INSYNC_REPLICAS
+                            && alteration.resource == ConfigResource::broker_default()
+                        {
+                            records.extend(self.note_choice(change.value.as_deref()));
+                        }
                         records.push((config_record(&alteration.resource, change).into(), 0));
                     }
                     answers.push(Ok(()));
@@ -148,7 +153,14 @@ impl ControllerState {
     ) -> Result<Vec<Change>, ApiError> {
         let resource = &alteration.resource;
         let existing = self.settings_of(resource);
-        let changes = changes_of(&existing, alteration)?;
+        let mut changes = changes_of(&existing, alteration)?;
+        // A client that replaces all configs does not know of the minimum that the topic has got by default.
+        if matches!(alteration.changes, ResourceChanges::Complete(_))
+            && resource.resource_type == ConfigResourceType::Topic
+            && self.has_default_minimum(&resource.name)
+        {
+            changes.retain(|change| change.name != MIN_INSYNC_REPLICAS || change.value.is_some());
+        }
         self.check_changes(route, resource, &existing, &changes)?;
         Ok(changes)
     }

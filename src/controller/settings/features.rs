@@ -11,10 +11,10 @@ use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_metadata::feature_table::Feature;
 use kavka_metadata::features::SUPPORTED_FEATURES;
 use kavka_metadata::metadata_version::{ELIGIBLE_LEADER_REPLICAS_VERSION, KRAFT_VERSION, MetadataVersion};
-use kavka_metadata::{ConfigResource, ConfigResourceType, VersionRange, image_records};
+use kavka_metadata::{ConfigResource, ConfigResourceType, VersionRange, image_records, notes};
 use kavka_protocol::messages::update_features_response::UpdatableFeatureResult;
 use kavka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
-use kavka_protocol::records::metadata::{ConfigRecord, NoOpRecord};
+use kavka_protocol::records::metadata::NoOpRecord;
 use kavka_protocol::{ErrorCode, StrBytes};
 use kavka_raft::VersionedRecord;
 
@@ -67,7 +67,6 @@ const DISABLED: VersionRange = VersionRange { min: 0, max: 0 };
 /// From this request version on, the response has no result for each feature.
 const FIRST_VERSION_WITHOUT_RESULTS: i16 = 2;
 
-const CONFIG_RECORD_VERSION: i16 = 0;
 const NO_OP_RECORD_VERSION: i16 = 0;
 
 impl ControllerState {
@@ -223,16 +222,6 @@ impl ControllerState {
     /// that set it as the cluster's default, if there is none, and remove it from single brokers.
     fn unify_min_insync_replicas(&self) -> Vec<VersionedRecord> {
         const KEY: &str = "min.insync.replicas";
-        let record = |resource: &ConfigResource, value: Option<String>| -> VersionedRecord {
-            let record = ConfigRecord {
-                resource_type: resource.resource_type.id(),
-                resource_name: StrBytes::from_string(resource.name.to_string()),
-                name: StrBytes::from_static_str(KEY),
-                value: value.map(StrBytes::from_string),
-                ..ConfigRecord::default()
-            };
-            (record.into(), CONFIG_RECORD_VERSION)
-        };
         let configs = &self.image().configs;
         let whole_cluster = ConfigResource::broker_default();
         let mut records = Vec::new();
@@ -240,15 +229,14 @@ impl ControllerState {
             .get(&whole_cluster)
             .is_some_and(|settings| settings.contains_key(KEY))
         {
-            let minimum = self.static_config().min_insync_replicas;
-            records.push(record(&whole_cluster, Some(minimum.to_string())));
+            records.extend(self.store_own_minimum());
         }
         let of_brokers = configs.iter().filter(|(resource, settings)| {
             resource.resource_type == ConfigResourceType::Broker
                 && !resource.name.is_empty()
                 && settings.contains_key(KEY)
         });
-        records.extend(of_brokers.map(|(resource, _)| record(resource, None)));
+        records.extend(of_brokers.map(|(resource, _)| notes::config_record(resource, KEY, None)));
         records
     }
 }

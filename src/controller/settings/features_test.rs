@@ -3,7 +3,7 @@
 use super::*;
 use crate::test_support::*;
 use kavka_protocol::messages::update_features_request::FeatureUpdateKey;
-use kavka_protocol::records::metadata::MetadataRecord;
+use kavka_protocol::records::metadata::{ConfigRecord, MetadataRecord};
 
 const FAILED: &str = "The update failed for all features since the following feature had an error: ";
 const UPGRADE: i8 = 1;

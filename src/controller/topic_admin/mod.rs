@@ -1,6 +1,7 @@
 //! Creates, grows and deletes topics: their names and the places of their replicas.
 
 pub mod colliding_names;
+mod default_replication;
 mod fixed_partitions;
 pub mod placement {
     //! Places the replicas of new partitions.

@@ -15,6 +15,7 @@ use crate::state::{ControllerResult, ControllerState, Inputs, check_batch_size};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_config::describe::{self, DescribedConfig};
 use kavka_config::{KafkaConfig, topic_config};
+use kavka_metadata::notes::{MIN_INSYNC_REPLICAS, REPLICATION_FACTOR};
 use kavka_metadata::partition::directory_id;
 use kavka_metadata::{ConfigResourceType, LeaderRecoveryState, PartitionRegistration, TopicImage};
 use kavka_protocol::messages::TopicName;
@@ -38,8 +39,6 @@ const USE_DEFAULT: i32 = -1;
 
 /// Older versions of DeleteTopics do not know the error TOPIC_DELETION_DISABLED.
 const FIRST_VERSION_WITH_DELETION_DISABLED: i16 = 3;
-
-const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 pub(crate) fn text(text: impl Into<String>) -> StrBytes {
     StrBytes::from_string(text.into())
@@ -76,10 +75,10 @@ impl ControllerState {
             .collect();
         self.check_total_partitions(&creatable)?;
 
-        let mut records = Vec::new();
+        let (mut records, mut minimums) = (Vec::new(), Vec::new());
         let mut response = CreateTopicsResponse::default();
         for topic in creatable {
-            let result = match self.create_topic(inputs, context, topic, &mut records) {
+            let result = match self.create_topic(inputs, context, topic, &mut records, &mut minimums) {
                 Ok(result) => result,
                 Err(error) => topic_error(topic.name.clone(), &error),
             };
@@ -97,7 +96,9 @@ impl ControllerState {
             let name = TopicName(text(CLUSTER_METADATA_TOPIC_NAME));
             response.topics.push(topic_error(name, &error));
         }
+        // Kafka does not write the default minimums, so they must not make a request too large.
         check_batch_size(&records)?;
+        records.append(&mut minimums);
         let outcome = ControllerResult::atomic(records, response);
         Ok(if request.validate_only {
             outcome.without_records()
@@ -123,24 +124,37 @@ impl ControllerState {
         Ok(())
     }
 
-    /// Adds the topic's records to `records`. After an error, it has added none.
+    /// Adds the topic's records to `records`, and that of a default minimum to `minimums`. After an error, it
+    /// has added none.
     fn create_topic(
         &self,
         inputs: &mut Inputs<'_>,
         context: &ControllerContext,
         topic: &CreatableTopic,
         records: &mut Vec<VersionedRecord>,
+        minimums: &mut Vec<VersionedRecord>,
     ) -> Result<CreatableTopicResult, ApiError> {
         self.check_new_topic_name(topic.name.as_str())?;
         let configs = creation_configs(self.effective_config(), topic)?;
+        let own_minimum = configs
+            .get(MIN_INSYNC_REPLICAS)
+            .and_then(|it| it.trim().parse().ok());
+        let minimum = own_minimum.or_else(|| self.chosen_minimum());
         let partitions = if topic.assignments.is_empty() {
-            self.place_partitions(inputs.random, topic)?
+            self.place_partitions(inputs, topic, minimum)?
         } else {
             self.assigned_partitions(topic)?
         };
-        let described = self.effective_topic_configs(topic.name.as_str(), &configs)?;
-        context.charge_partitions(partitions.len())?;
         let topic_id = new_topic_id(inputs.random);
+        let (default_minimum, minimum_record) = match minimum {
+            None => self.default_minimum(topic.name.as_str(), topic_id, &partitions),
+            Some(_) => (None, None),
+        };
+        let mut overrides = configs.clone();
+        overrides.extend(default_minimum.map(|value| (MIN_INSYNC_REPLICAS.to_owned(), value)));
+        let described = self.effective_topic_configs(topic.name.as_str(), &overrides)?;
+        context.charge_partitions(partitions.len())?;
+        minimums.extend(minimum_record);
         let record = TopicRecord {
             name: topic.name.0.clone(),
             topic_id,
@@ -282,10 +296,12 @@ impl ControllerState {
         Ok(partitions.into_values().collect())
     }
 
+    /// `minimum` is the topic's `min.insync.replicas`, if somebody has chosen it.
     fn place_partitions(
         &self,
-        random: &mut dyn ControllerRandom,
+        inputs: &mut Inputs<'_>,
         topic: &CreatableTopic,
+        minimum: Option<usize>,
     ) -> Result<Vec<PartitionRegistration>, ApiError> {
         let is_valid = |asked: i32| asked > 0 || asked == USE_DEFAULT;
         if !is_valid(i32::from(topic.replication_factor)) {
@@ -303,10 +319,15 @@ impl ControllerState {
         let or_default = |asked: i32, default: i32| if asked == USE_DEFAULT { default } else { asked };
         let config = self.static_config();
         let count = or_default(topic.num_partitions, config.num_partitions);
-        let replication_factor = or_default(
-            i32::from(topic.replication_factor),
-            config.default_replication_factor,
-        ) as i16;
+        let (brokers, replication_factor) = match i32::from(topic.replication_factor) {
+            USE_DEFAULT if config.original(REPLICATION_FACTOR).is_none() => {
+                self.default_placement(inputs.now_ms, minimum)
+            }
+            asked => (
+                self.usable_brokers(),
+                or_default(asked, config.default_replication_factor) as i16,
+            ),
+        };
         let cannot = |message: String| {
             ApiError::new(
                 ErrorCode::InvalidReplicationFactor,
@@ -314,10 +335,10 @@ impl ControllerState {
             )
         };
         let placed = placement::place(
-            &self.usable_brokers(),
+            &brokers,
             usize::try_from(count).unwrap_or(0),
             replication_factor,
-            random,
+            inputs.random,
         )
         .map_err(cannot)?;
         placed

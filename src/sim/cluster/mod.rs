@@ -22,6 +22,7 @@
 
 mod bucket;
 mod clocks_test;
+mod default_replication_test;
 mod faults;
 mod full_disks_test;
 mod holes;
