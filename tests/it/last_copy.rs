@@ -17,7 +17,12 @@ pub const SHORT_SESSIONS: [(&str, &str); 2] = [
 ];
 
 fn with_record(cluster: Cluster) -> Cluster {
-    cluster.create_topic("t", &[&cluster.running_brokers()], &[]);
+    // With a higher minimum, the eligible leader replicas would decide, and no logs would be compared.
+    cluster.create_topic(
+        "t",
+        &[&cluster.running_brokers()],
+        &[("min.insync.replicas", "1")],
+    );
     cluster.produce("t", 0, "x");
     cluster
 }
