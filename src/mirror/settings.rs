@@ -53,8 +53,6 @@ pub(crate) enum AclChoice {
     None,
     /// Those that open nothing but the mirrored topics and their groups.
     Mirrored,
-    /// The file does not say. This is like `Mirrored`, but records may go without ACLs that cannot be copied.
-    Unstated,
     All,
 }
 
@@ -251,8 +249,7 @@ impl Settings {
             ));
         }
         let acls = match properties.text("acls").map(str::to_ascii_lowercase).as_deref() {
-            None => AclChoice::Unstated,
-            Some("mirrored") => AclChoice::Mirrored,
+            None | Some("mirrored") => AclChoice::Mirrored,
             Some("none") => AclChoice::None,
             Some("all") => AclChoice::All,
             Some(other) => {

@@ -249,7 +249,11 @@ fn destination_without_an_authorizer_is_named() {
     let (source, node) = (Node::start(&SECURED), Node::start(&[]));
     create_topics(&source, "orders");
     let mut mirror = MirrorFile::new(&source, &node, "");
-    assert!(!mirror.expect("check", 0, &[]).contains("no ACLs to copy"));
+    mirror.expect("check", 1, &["has no authorizer"]);
+    let open = Node::start(&[SECURED[0], ("allow.everyone.if.no.acl.found", "true")]);
+    create_topics(&open, "orders");
+    let printed = MirrorFile::new(&open, &node, "").expect("check", 0, &[]);
+    assert!(!printed.contains("no ACLs to copy"), "{printed}");
     change(&source, "add", "topic", "app@orders");
     mirror.expect("check", 1, &["has no authorizer", "acls=none"]);
     MirrorFile::new(&source, &node, "acls=none").expect("check", 0, &[]);

@@ -43,7 +43,7 @@ fn source_with_a_closed_topic() -> Node {
 #[test]
 fn records_wait_for_their_acls_and_a_lockout_holds_up_only_its_topic() {
     let (source, mut node) = (source_with_a_closed_topic(), Node::start(&[]));
-    let mut mirror = MirrorFile::new(&source, &node, "acls=all");
+    let mut mirror = MirrorFile::new(&source, &node, "");
     mirror.start("run");
     mirror.wait_for("closed, orders wait for their ACLs");
     mirror.expect("verify", 1, &["has no authorizer", "--accept-loss"]);
@@ -53,6 +53,7 @@ fn records_wait_for_their_acls_and_a_lockout_holds_up_only_its_topic() {
     node.terminate();
     node.configure(&OPEN_WITHOUT_ACLS);
     node.start_again();
+    let mut mirror = MirrorFile::new(&source, &node, "acls=all");
     mirror.expect(
         "check",
         0,
@@ -102,7 +103,31 @@ fn weaker_durability_and_a_small_disk_are_named_beforehand() {
 }
 
 #[test]
-fn revoked_acl_is_named_and_holds_up_no_topic_unless_acls_were_asked_for() {
+fn copies_get_the_replicas_and_the_minimum_of_their_source() {
+    let mut source = Cluster::of_combined_nodes(2, &[("min.insync.replicas", "2")]);
+    let (mut destination, backup) = (Cluster::of_combined_nodes(2, &[]), Folder::new());
+    source.create_topic("orders", &[&[1, 2]], &[]);
+    // The state has one replica, as in a cluster that has grown since its first mirror.
+    let state = [("cleanup.policy", "compact"), ("max.message.bytes", "27")];
+    destination.create_topic("_kavka_mirrors", &[&[1]], &state);
+    let (source, node) = (&*source.node(1), &*destination.node(1));
+    let mut mirror = MirrorFile::new(source, node, "");
+    mirror.expect("check", 0, &[]);
+    mirror.start("run");
+    mirror.wait_for("begins to copy orders");
+    backup.expect(source, "backup run --once", 0, &[]);
+    backup.expect(node, "restore --rename orders=restored", 0, &[]);
+    for name in ["orders", "restored"] {
+        let described = crate::mirror::run(node, &format!("topics --describe --topic {name}"));
+        assert!(
+            described.contains("ReplicationFactor: 2") && described.contains("min.insync.replicas=2"),
+            "{described}"
+        );
+    }
+}
+
+#[test]
+fn revoked_acl_is_named_and_a_source_that_suddenly_has_none_holds_up_new_topics() {
     let (source, node) = (Node::start(&SECURED), Node::start(&SECURED));
     create_topics(&source, "orders");
     change(&source, "add", "topic", "app@orders");
@@ -121,9 +146,9 @@ fn revoked_acl_is_named_and_holds_up_no_topic_unless_acls_were_asked_for() {
     create_topics(&source, "later");
     crate::mirror::produce(&source, "later", "a").unwrap();
     mirror.start("run");
-    wait_until("later is copied", || has_records(&node, "later"));
-    mirror.wait_for("shows no ACL at all");
+    mirror.wait_for("later, orders wait for their ACLs. The source shows no ACL at all");
     Operator::at(&node).sees("mirror_incomplete", "shows no ACL at all");
+    assert!(!has_records(&node, "later"));
 }
 
 #[test]

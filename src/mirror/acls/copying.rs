@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 
 use tokio::time::{Instant, sleep};
 
-use super::guards::{may_allow_everyone, naming};
+use super::guards::naming;
 use super::order::{Uncreated, change_in_order};
 use super::rules::{self, Acls, Plan, allows};
 use super::{ACLS_AT_ONCE, AclError, key_of, resources_of, users_and_resources_of};
 use crate::check::some_of;
 use crate::completeness::Judgement;
-use crate::destination::{FAIL_OVER_SECONDS, may_pass};
 use crate::positions::TopicIds;
 use crate::reading::trust::Trust;
 use crate::settings::AclChoice;
@@ -40,8 +39,6 @@ pub(crate) struct AclMemory {
     /// The source's ACLs, and two numbers that change with the mirrored topics and groups.
     seen: (Acls, u64, usize),
     last_pass: Pass,
-    /// Since when each look has failed.
-    failing_since: Option<Instant>,
 }
 
 /// What one attempt to copy the ACLs has left undone.
@@ -86,47 +83,20 @@ impl Mirror {
         let looked = Box::pin(self.look_at_acls(memory, trust)).await;
         let pause = *looked.as_ref().unwrap_or(&LOOK_SECONDS);
         memory.next_look = Some(Instant::now() + self.seconds(pause));
-        // The wait for an agreement has no limit, so it must not use up the patience with other errors.
-        let is_failing = looked
-            .as_ref()
-            .is_err_and(|it| !matches!(it, AclError::Unconfirmed(_)));
-        memory.failing_since = (is_failing && trust.agreement().is_some())
-            .then(|| memory.failing_since.unwrap_or_else(Instant::now));
-        let has_outlasted_fail_over = memory
-            .failing_since
-            .is_some_and(|it| it.elapsed() >= self.seconds(FAIL_OVER_SECONDS));
         let failure = match looked {
             Ok(_) => {
                 let pass = &memory.last_pass;
                 note(pass.notes.clone());
-                if !pass.lacking_topics.is_empty() && self.insists_on_acls().await {
-                    topics.retain(|name, _| !pass.lacking_topics.contains(name));
-                }
+                topics.retain(|name, _| !pass.lacking_topics.contains(name));
                 pass.omission.clone().or(pass.lockout.clone())
             }
-            Err(AclError::Unconfirmed(error)) => return Err(self.with_waiting_topics(error, gate)),
-            Err(error) => {
-                let has_lost_authorizer = matches!(error, AclError::NoAuthorizer) && self.has_made_acls();
-                let error = MirrorError::from(error);
-                let may_end_soon = may_pass(&error) && !has_outlasted_fail_over;
-                if may_end_soon || has_lost_authorizer || self.insists_on_acls().await {
-                    return Err(self.with_waiting_topics(error, gate));
-                }
-                Some(error)
-            }
+            Err(error) => return Err(self.with_waiting_topics(error.into(), gate)),
         };
         if topics.iter().any(|(name, id)| self.awaits_acls(gate, name, id)) {
             needs_routes.set(true);
         }
         gate.0.replace(topics);
         failure.map_or(Ok(()), |error| Err(self.with_waiting_topics(error, gate)))
-    }
-
-    /// If this is false, the records go without the ACLs that cannot be copied. A user who has not asked for
-    /// ACLs still relies on them if they are all that closes the other copies.
-    async fn insists_on_acls(&self) -> bool {
-        self.settings.acls != AclChoice::Unstated
-            || (self.has_made_acls() && may_allow_everyone(&self.destination).await)
     }
 
     pub(super) fn has_made_acls(&self) -> bool {
@@ -150,16 +120,16 @@ impl Mirror {
     async fn look_at_acls(&self, memory: &mut AclMemory, trust: &Trust<'_>) -> Result<u32, AclError> {
         let agreement = trust.agreement();
         let Some(source) = self.source_acls().await? else {
-            trust.check_cluster_id().await.map_err(AclError::Unconfirmed)?;
+            trust.check_cluster_id().await?;
             (memory.last_pass, memory.next_pass) = (Pass::default(), None);
             return Ok(IDLE_SECONDS);
         };
-        trust.check(agreement).map_err(AclError::Unconfirmed)?;
+        trust.check(agreement)?;
         let pause = ((source.len() / ACLS_READ_A_SECOND) as u32).clamp(LOOK_SECONDS, IDLE_SECONDS);
         let seen = (source, memory.topics_version, self.state().positions.len());
         if seen != memory.seen || memory.next_pass <= Some(Instant::now()) {
             memory.next_pass = None;
-            trust.check_cluster_id().await.map_err(AclError::Unconfirmed)?;
+            trust.check_cluster_id().await?;
             memory.last_pass = Box::pin(self.copy_acls(&seen.0, None)).await?;
             let rest = match (&memory.last_pass.omission, &memory.last_pass.lockout) {
                 (None, None) => IDLE_SECONDS,

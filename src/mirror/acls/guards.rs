@@ -8,13 +8,14 @@ use super::rules::{Acls, CLUSTER, EVERYBODY, GROUP, Resources, TOPIC, allows, nu
 use crate::check::some_of;
 use crate::error::{At, refuse};
 use crate::{Mirror, MirrorResult};
+use kavka_cluster_client::admin::acls::ALL_ACLS;
 use kavka_cluster_client::mirror_state::STATE_TOPIC;
 use kavka_cluster_client::{Cluster, ClusterResult, Route, topic_name};
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::MetadataRequest;
 use kavka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kavka_security::acl::{AccessControlEntry, AclOperation};
+use kavka_security::acl::{AccessControlEntry, AclFilter, AclOperation};
 
 pub(crate) const KEPT_OFF_STATE: &str = "These ACLs are created only for the copied topics, because they, or a DENY \
     that limits them, could shut this user out of _kavka_mirrors";
@@ -79,11 +80,23 @@ pub(crate) async fn local_groups(
     Ok(local)
 }
 
+pub(super) async fn has_authorizer(cluster: &Cluster) -> ClusterResult<bool> {
+    let few = AclFilter {
+        resource_name: Some(STATE_TOPIC),
+        ..ALL_ACLS
+    };
+    match Box::pin(cluster.describe_acls(few)).await {
+        Err(error) if error.code() == ErrorCode::SecurityDisabled => Ok(false),
+        Err(error) if error.code() != ErrorCode::ClusterAuthorizationFailed => Err(error),
+        _ => Ok(true),
+    }
+}
+
 /// A broker shows that it has this setting, but may hide its value.
-pub(crate) async fn may_allow_everyone(destination: &Cluster) -> bool {
+pub(crate) async fn may_allow_everyone(cluster: &Cluster) -> bool {
     let configs = async {
-        let broker = destination.nodes().await.ok()?.first()?.id;
-        Box::pin(destination.configs_of(&ConfigResource::broker(broker)))
+        let broker = cluster.nodes().await.ok()?.first()?.id;
+        Box::pin(cluster.configs_of(&ConfigResource::broker(broker)))
             .await
             .ok()
     };

@@ -7,11 +7,10 @@ use super::rules::{self, Acls, GROUP, Reach, TOPIC, allows, denies, is_wide, tou
 use super::{COPYING_ACLS, Survey, resources_of, users_and_resources_of};
 use crate::check::{Remarks, some_of};
 use crate::completeness::{Judgement, Kind, Part};
+use crate::destination::may_pass;
 use crate::positions::TopicIds;
 use crate::settings::AclChoice;
 use crate::{Mirror, MirrorError, MirrorResult};
-use kavka_cluster_client::admin::acls::ALL_ACLS;
-use kavka_protocol::ErrorCode;
 use kavka_security::acl::{AclOperation, codes};
 use kavka_shell::units::counted;
 
@@ -19,9 +18,7 @@ impl Mirror {
     /// Copies the ACLs of the topics that are being promoted, and notes those that stay behind.
     pub(crate) async fn copy_last_acls(&self, topics: &TopicIds, judgement: &mut Judgement) -> MirrorResult {
         let source = match self.source_acls().await.map_err(MirrorError::from) {
-            Err(MirrorError::Source(cause)) if cause.code().is_retriable() => {
-                return Err(MirrorError::Source(cause));
-            }
+            Err(error) if may_pass(&error) => return Err(error),
             source => source,
         };
         let Some(source) = judgement.seen(Part::Acls, "The ACLs", source).flatten() else {
@@ -189,17 +186,11 @@ impl Mirror {
         remarks.judgement.obstacles(Part::Acls, checked.err());
     }
 
-    /// Only a warning depends on this, so a request that fails counts as no.
-    async fn destination_has_authorizer(&self) -> bool {
-        match Box::pin(self.destination.describe_acls(ALL_ACLS)).await {
-            Ok(_) => true,
-            Err(error) => error.code() == ErrorCode::ClusterAuthorizationFailed,
-        }
-    }
-
     async fn tell_of_acls(&self, reach: Reach, notes: &mut Vec<String>) -> MirrorResult {
         let Some(source) = self.source_acls().await?.filter(|it| !it.is_empty()) else {
-            if self.settings.acls != AclChoice::None && self.destination_has_authorizer().await {
+            if self.settings.acls != AclChoice::None
+                && guards::has_authorizer(&self.destination).await == Ok(true)
+            {
                 self.remark(
                     "Warning: The destination has an authorizer, but the source has no ACLs to copy. Make \
                      sure that your applications have permissions at the destination before they move.",

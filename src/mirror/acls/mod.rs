@@ -46,7 +46,7 @@ enum AclError {
     )]
     Hidden,
     #[error(
-        "The source has ACLs, but the destination has no authorizer, so everybody may read the copies. \
+        "The source restricts access, but the destination has no authorizer, so everybody could read the copies. \
          Set authorizer.class.name there, or acls=none for the mirror."
     )]
     NoAuthorizer,
@@ -55,9 +55,6 @@ enum AclError {
          yourself, or set acls=none."
     )]
     SuddenlyNone(String),
-    /// The ACLs may have come from a broker that is cut off, or from another cluster.
-    #[error(transparent)]
-    Unconfirmed(MirrorError),
     #[error(transparent)]
     Other(#[from] MirrorError),
 }
@@ -192,6 +189,13 @@ impl Mirror {
             Err(ErrorCode::ClusterAuthorizationFailed) => return Err(AclError::Hidden),
             _ => described.at_source()?,
         };
+        // Without ACLs, an authorizer closes each topic to all but its super users.
+        if acls.is_empty()
+            && !guards::has_authorizer(&self.destination).await.at_destination()?
+            && !guards::may_allow_everyone(&self.source).await
+        {
+            return Err(AclError::NoAuthorizer);
+        }
         // What keeps the mirror from writing to the source must not keep it from writing to the copy.
         let own = self.own_principal();
         acls.retain(|acl| allows(acl) || Some(&*acl.principal) != own.as_deref());
