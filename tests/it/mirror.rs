@@ -101,8 +101,13 @@ fn groups_go_on_where_they_would_at_the_source() {
         &["get no committed offsets: early."],
     );
     mirror.expect("promote --topics orders,odrers", 1, &["'odrers'"]);
+    // Nothing tells a group that has moved and stopped from one that has had a trial read.
+    let trial = ["early has its own offset 3", "--accept-loss"];
+    mirror.expect("verify", 1, &trial);
+    mirror.expect("promote --topics orders", 1, &trial);
+    assert_eq!(produce(&new, "orders", "e"), Err(44));
     mirror.expect(
-        "promote --topics orders",
+        "promote --topics orders --accept-loss",
         0,
         &[
             "early keeps its own offset 3",

@@ -301,7 +301,7 @@ impl Mirror {
         let here = self
             .groups_here(&Vec::from_iter(wanted.keys().cloned()), topics)
             .await;
-        let mut commits = Positions::new();
+        let (mut commits, mut judgement) = (Positions::new(), Judgement::default());
         for (group, wanted) in wanted {
             let Some(here) = here.group(group, &self.state(), topics) else {
                 continue;
@@ -310,7 +310,11 @@ impl Mirror {
                 Bounds::Sealed(_) => here.settle(wanted, |name| bounds.of(name)),
                 Bounds::Open(_) => here.settle_late(wanted, |name| bounds.of(name)),
             };
-            self.tell_of_kept(group, wanted, &last[group], &settlement);
+            self.tell_of_kept(group, &last[group], &settlement);
+            if let Some((name, found)) = settlement.kept.first() {
+                let text = about_own_offset(group, name, *found, wanted[name].0);
+                judgement.add(here.kind_of_own_offset(), Part::Groups, text);
+            }
             if !settlement.commits.is_empty() {
                 commits.insert(group.clone(), settlement.commits);
             }
@@ -342,26 +346,15 @@ impl Mirror {
             Ok([bounds.fence(state, topics)?, changes].concat())
         };
         self.store.update(&note_owed).await?;
-        Ok(judge_failures(&failures, wanted))
+        judgement.merge(judge_failures(&failures, wanted));
+        Ok(judgement)
     }
 
-    fn tell_of_kept(
-        &self,
-        group: &Group,
-        wanted: &GroupPositions,
-        last: &GroupPositions,
-        settlement: &Settlement,
-    ) {
+    fn tell_of_kept(&self, group: &Group, last: &GroupPositions, settlement: &Settlement) {
         for (name, found) in &settlement.kept {
             let (id, theirs) = (&group.id, last[name].0);
             self.say(format!(
                 "The group {id} keeps its own offset {found} of {name}. The source had {theirs}."
-            ));
-        }
-        if let Some((name, found)) = settlement.kept.first() {
-            self.remark(format!(
-                "Warning: {}",
-                about_own_offset(group, name, *found, wanted[name].0)
             ));
         }
     }

@@ -80,7 +80,7 @@ impl Mirror {
                 Some(about_own_offset(group, name, own, offset))
             });
             if let Some(text) = ahead {
-                risks.add(Kind::Excluded, Part::Groups, text);
+                risks.add(here.kind_of_own_offset(), Part::Groups, text);
             }
             let risk = at_source.find_map(|(name, offset)| {
                 let start = answer_for(&starts, name).unwrap_or(0);

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::{Group, GroupPositions};
+use crate::completeness::Kind;
 use kavka_cluster_client::mirror_state::Position;
 use kavka_concepts::TopicPartition;
 use kavka_io::switches::{Rule, is_off};
@@ -125,6 +126,14 @@ impl GroupHere {
 
     pub fn is_mirrored(&self) -> bool {
         self.standing == Standing::Mirrored
+    }
+
+    /// Nothing shows whether a group without members has moved, or has only had a trial read.
+    pub fn kind_of_own_offset(&self) -> Kind {
+        match self.standing {
+            Standing::Running => Kind::Excluded,
+            Standing::Mirrored | Standing::Moved => Kind::Missing,
+        }
     }
 
     pub fn offset(&self, name: &TopicPartition) -> Option<i64> {

@@ -3,6 +3,7 @@
 use super::super::setup::pick;
 use super::super::workloads::producers::COMPACTED;
 use super::applications::{TOPICS, TRIMMED};
+use super::rehearsals::EARLY;
 use super::sites::{Link, Output, PATIENCE_MS, SECOND, SiteId, Sites, add_client_settings};
 use super::successes::Inventory;
 use crate::isolation::{note, now_ms};
@@ -15,6 +16,11 @@ use kavka_mirror::{Patterns, Promotion};
 
 pub fn all_topics() -> Patterns {
     Patterns::new("topics", ".*").unwrap()
+}
+
+/// The group that has moved early has no members, so the mirror must take it for a trial read.
+fn fails_for_moved_group(output: &Output) -> bool {
+    output.ends_with_error("--accept-loss") && output.says(&format!("{EARLY} has its own offset"))
 }
 
 impl Sites {
@@ -101,7 +107,7 @@ impl Sites {
         );
         let is_right = match output.is_success() {
             true => !was_stopped || !is_stopped,
-            false => was_stopped || is_stopped || is_short,
+            false => was_stopped || is_stopped || is_short || fails_for_moved_group(&output),
         };
         assert!(is_right, "verify disagrees: {output:?}");
         for name in self.partitions(link.to) {
@@ -212,6 +218,7 @@ impl Sites {
                 break;
             }
             self.accepts_loss |= output.ends_with_error("--accept-loss") && self.begins_too_late(link);
+            self.accepts_loss |= fails_for_moved_group(&output);
             if output.ends_with_error("--accept-loss") && self.lacks_value_of_other_replica(link) {
                 let topic = Patterns::new("topics", COMPACTED.name).unwrap();
                 self.command(link, "recopy", async move |mirror| {
