@@ -45,5 +45,5 @@ class RolledCopies:
             self._mirror.call("verify")
             self._backup.verify()
             with Cluster([Node(1, kind)]) as restored:
-                self._backup.restore(Side(restored.bootstrap))
+                self._backup.restore(Side(restored.bootstrap), "--replication-factor", "1")
                 assert self._records(Side(restored.bootstrap)) == expected, "the restore has other records"

@@ -290,10 +290,12 @@ impl Mirror {
         if !names.is_empty() {
             self.remark(format!("The chosen topics are {}.", names.join(", ")));
         }
-        self.warn_of_weaker_durability(&names, source, copy).await?;
+        for text in Box::pin(self.weaker_copies(&names, [source, copy])).await? {
+            remarks.judgement.add(Kind::LeftOut, Part::Configs, text);
+        }
         let replicas = self.replicas_of_new_copies(copy);
         remarks.notes.push(match usize::try_from(replicas) {
-            Ok(count) => format!("New topics get {}.", counted(count, "replica")),
+            Ok(count) => format!("New topics get at least {}.", counted(count, "replica")),
             Err(_) => "New topics get the destination's default.replication.factor.".to_owned(),
         });
         let (mut sizes, mut failures, mut ignored_keys) = (BTreeMap::new(), Failures::new(), BTreeSet::new());

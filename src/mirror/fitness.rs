@@ -1,4 +1,4 @@
-//! Finds out beforehand whether the destination has room for a copy, and keeps it as safely as the source.
+//! Keeps a copy as safely as its source, and finds out beforehand whether the destination has room for it.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::destination::Destination;
 use crate::error::At;
 use crate::{Mirror, MirrorResult};
 use kavka_cluster_client::admin::log_dirs::LogDir;
-use kavka_cluster_client::{Cluster, Metadata, Node};
+use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Node};
 use kavka_concepts::{ConfigResource, ConfigResourceType, TopicPartition};
 use kavka_shell::units::bytes;
 
@@ -28,17 +28,30 @@ impl Durability {
     fn effective_min_isr(self) -> Option<i64> {
         Some(self.min_isr?.min(self.replicas.unwrap_or(i64::MAX)))
     }
+
+    /// The `min.insync.replicas` that a copy of this topic needs, unless 1 will do. A copy with fewer
+    /// `replicas` must still be able to spare one, or each restart would stop its producers.
+    pub fn min_isr_for(self, replicas: Option<i64>) -> Option<i64> {
+        let fits = |min: i64| replicas.is_none_or(|count| count > min || Some(count) >= self.replicas);
+        self.effective_min_isr().filter(|min| *min > 1 && fits(*min))
+    }
 }
 
-/// Takes each topic with its durability at the source and in the copy, and says what becomes weaker.
+/// Takes each topic with its durability at the source and in the copy, and says what becomes weaker without
+/// the user having `chosen` it.
 pub(crate) fn weaker_durability(
     topics: impl IntoIterator<Item = (String, Durability, Durability)>,
+    chosen: Durability,
 ) -> Vec<String> {
     let mut drops = BTreeMap::<_, Vec<_>>::new();
     for (name, source, copy) in topics {
+        if chosen.replicas.is_some() && copy.replicas < source.replicas {
+            continue;
+        }
+        let min_isr = source.effective_min_isr().filter(|_| chosen.min_isr.is_none());
         for (key, before, after) in [
             ("The replication factor", source.replicas, copy.replicas),
-            (MIN_ISR, source.effective_min_isr(), copy.effective_min_isr()),
+            (MIN_ISR, min_isr, copy.effective_min_isr()),
         ] {
             if let Some((before, after)) = before.zip(after).filter(|(before, after)| after < before) {
                 drops.entry((key, before, after)).or_default().push(name.clone());
@@ -96,6 +109,12 @@ impl Destination {
         lack_of_room(needed, &dirs)
     }
 
+    /// A broker that is down just now counts too.
+    pub async fn broker_count(&self) -> MirrorResult<i16> {
+        let registered = self.registrations_with_fenced().await.at_destination()?;
+        Ok(registered.nodes.len() as i16)
+    }
+
     pub async fn default_min_isr(&self) -> Option<i64> {
         let id = self.nodes().await.ok()?.first()?.id.to_string();
         let broker = [ConfigResource::new(ConfigResourceType::Broker, id.as_str())];
@@ -109,7 +128,25 @@ impl Destination {
     }
 }
 
+/// That of each of these topics that the cluster has.
+async fn durabilities(
+    cluster: &Cluster,
+    metadata: &Metadata,
+    names: &[&str],
+) -> ClusterResult<BTreeMap<String, Durability>> {
+    let existing = Vec::from_iter(names.iter().copied().filter(|it| metadata.topic(it).is_ok()));
+    let described = describe(cluster, &existing, &[MIN_ISR]).await?;
+    let topics = described.into_iter().map(|(name, values)| {
+        let first = metadata.topic(&name).ok().and_then(|it| it.partitions.first());
+        let replicas = first.map(|it| it.replicas.len() as i64);
+        let min_isr = values.ok().and_then(|it| number(&it, MIN_ISR));
+        (name, Durability { replicas, min_isr })
+    });
+    Ok(topics.collect())
+}
+
 impl Mirror {
+    /// A copy gets more if its source has more, unless the file sets this number.
     pub(crate) fn replicas_of_new_copies(&self, copy: &Metadata) -> i16 {
         let chosen = self
             .settings
@@ -118,40 +155,66 @@ impl Mirror {
         chosen.unwrap_or(copy.brokers.len().min(3) as i16)
     }
 
-    pub(crate) async fn warn_of_weaker_durability(
+    fn chosen_durability(&self) -> Durability {
+        Durability {
+            replicas: self.settings.replication_factor.map(i64::from),
+            min_isr: number(&self.settings.topic_configs, MIN_ISR),
+        }
+    }
+
+    /// For each topic, the durability of its source, and what a new copy is created with. What is `None`
+    /// there is left to the destination.
+    pub(crate) async fn plan_durability(
         &self,
         names: &[&str],
-        source: &Metadata,
-        copy: &Metadata,
-    ) -> MirrorResult {
-        let read = async |cluster: &Cluster, metadata: &Metadata| {
-            let existing = Vec::from_iter(names.iter().copied().filter(|it| metadata.topic(it).is_ok()));
-            describe(cluster, &existing, &[MIN_ISR]).await.map(|described| {
-                BTreeMap::from_iter(described.into_iter().map(|(name, values)| {
-                    let first = metadata.topic(&name).ok().and_then(|it| it.partitions.first());
-                    let replicas = first.map(|it| it.replicas.len() as i64);
-                    let min_isr = values.ok().and_then(|it| number(&it, MIN_ISR));
-                    (name, Durability { replicas, min_isr })
-                }))
-            })
-        };
-        let originals = read(&self.source, source).await.at_source()?;
-        let copies = read(&self.destination, copy).await.at_destination()?;
-        let new = Durability {
-            replicas: Some(self.replicas_of_new_copies(copy).into()).filter(|count| *count > 0),
-            min_isr: number(&self.settings.topic_configs, MIN_ISR)
-                .or(self.destination.default_min_isr().await),
-        };
-        let topics = originals.into_iter().map(|(name, original)| {
+        [source, copy]: [&Metadata; 2],
+    ) -> MirrorResult<BTreeMap<String, [Durability; 2]>> {
+        let originals = durabilities(&self.source, source, names).await.at_source()?;
+        let (chosen, least) = (self.chosen_durability(), self.replicas_of_new_copies(copy));
+        let (mut most, mut default_min_isr) = (least, None);
+        if chosen.replicas.is_none() && originals.values().any(|it| it.replicas > Some(least.into())) {
+            most = least.max(self.destination.broker_count().await?);
+        }
+        if originals.values().any(|it| it.min_isr_for(None).is_some()) {
+            default_min_isr = self.destination.default_min_isr().await;
+        }
+        let plans = originals.into_iter().map(|(name, original)| {
+            let count = original.replicas.unwrap_or(0).clamp(least.into(), most.into());
+            let replicas = (count > 0).then_some(count);
+            let needed = original
+                .min_isr_for(replicas)
+                .filter(|min| Some(*min) > default_min_isr);
+            let min_isr = chosen.min_isr.or(needed);
+            (name, [original, Durability { replicas, min_isr }])
+        });
+        Ok(plans.collect())
+    }
+
+    /// Names the topics whose copy is, or would be, kept less safely than the source.
+    pub(crate) async fn weaker_copies(
+        &self,
+        names: &[&str],
+        sides: [&Metadata; 2],
+    ) -> MirrorResult<Vec<String>> {
+        let plans = self.plan_durability(names, sides).await?;
+        let copies = durabilities(&self.destination, sides[1], names)
+            .await
+            .at_destination()?;
+        let default_min_isr = self.destination.default_min_isr().await;
+        let topics = plans.into_iter().map(|(name, [original, mut new])| {
+            new.min_isr = new.min_isr.or(default_min_isr);
             let copy = copies.get(&name).copied().unwrap_or(new);
             (name, original, copy)
         });
-        for text in weaker_durability(topics) {
-            self.remark(format!(
-                "Warning: {text} The mirror's file can set replication.factor and topic.config.{MIN_ISR}."
-            ));
-        }
-        Ok(())
+        let advise = |text| {
+            format!(
+                "{text} If that is meant, set replication.factor or topic.config.{MIN_ISR} in the mirror's file."
+            )
+        };
+        Ok(weaker_durability(topics, self.chosen_durability())
+            .into_iter()
+            .map(advise)
+            .collect())
     }
 }
 
@@ -159,20 +222,33 @@ impl Mirror {
 mod fitness_test {
     use super::*;
 
-    #[test]
-    fn only_a_known_drop_of_durability_is_named() {
-        let with = |replicas, min_isr| Durability {
+    fn with(replicas: i64, min_isr: Option<i64>) -> Durability {
+        Durability {
             replicas: Some(replicas),
             min_isr,
-        };
+        }
+    }
+
+    #[test]
+    fn minimum_is_copied_unless_it_would_leave_no_replica_to_spare() {
+        let for_copies = |source: Durability| [2, 3, 4].map(|count| source.min_isr_for(Some(count)));
+        assert_eq!(for_copies(with(5, Some(3))), [None, None, Some(3)]);
+        assert_eq!(for_copies(with(2, Some(3))), [Some(2); 3]);
+        assert_eq!(for_copies(with(1, Some(2))), [None; 3]);
+    }
+
+    #[test]
+    fn only_a_known_drop_of_durability_that_was_not_chosen_is_named() {
         let topics = [
             ("lower", with(3, Some(2)), with(3, Some(1))),
             ("single", with(3, Some(2)), with(1, Some(2))),
             ("stronger", with(1, Some(2)), with(3, Some(1))),
             ("unknown", with(3, Some(2)), with(3, None)),
         ];
+        let topics = topics.map(|(name, source, copy)| (name.to_owned(), source, copy));
+        assert!(weaker_durability(topics.clone(), with(1, Some(1))).is_empty());
         assert_eq!(
-            weaker_durability(topics.map(|(name, source, copy)| (name.to_owned(), source, copy))),
+            weaker_durability(topics, Durability::default()),
             [
                 "The replication factor drops from 3 to 1, so acks=all promises less for single.",
                 "min.insync.replicas drops from 2 to 1, so acks=all promises less for lower, single."

@@ -80,7 +80,18 @@ fn restore_names_what_the_cluster_cannot_give_a_topic() {
     fs::rename(&object, object.with_extension("away")).unwrap();
     backup.expect(&node, "restore", 1, &["min.insync.replicas drops from 2 to 1"]);
     fs::rename(object.with_extension("away"), &object).unwrap();
-    backup.expect(&node, "restore", 0, &["cleanup.policy is refused"]);
+    backup.expect(
+        &node,
+        "restore --dry-run",
+        1,
+        &["drops from 3 to 1", "--accept-loss"],
+    );
+    backup.expect(
+        &node,
+        "restore --replication-factor 1",
+        0,
+        &["cleanup.policy is refused"],
+    );
     let described = run(&node, "topics --describe --topic orders");
     assert!(
         described.contains("=uncompressed") && described.contains(",retention.ms=-1"),
@@ -92,7 +103,7 @@ fn restore_names_what_the_cluster_cannot_give_a_topic() {
     });
     backup.expect(
         &node,
-        "restore --rename orders=large --dry-run",
+        "restore --rename orders=large --replication-factor 1 --dry-run",
         0,
         &["does not fit"],
     );

@@ -97,7 +97,8 @@ fn weaker_durability_and_a_small_disk_are_named_beforehand() {
     });
     let mut mirror = MirrorFile::new(source.node(1), &node, "");
     let weaker = "min.insync.replicas drops from 2 to 1";
-    mirror.expect("check", 0, &[weaker, "The copy does not fit"]);
+    mirror.expect("check", 1, &[weaker, "The copy does not fit", "--accept-loss"]);
+    MirrorFile::new(source.node(1), &node, "replication.factor=1").expect("check", 0, &[]);
     mirror.start("run");
     mirror.wait_for(weaker);
 }

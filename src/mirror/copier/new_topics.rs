@@ -12,6 +12,7 @@ use super::topics::LeftOut;
 use crate::check::some_of;
 use crate::configs::{self, Values};
 use crate::error::{At, refuse};
+use crate::fitness::{Durability, MIN_ISR};
 use crate::reading::id_of;
 use crate::{MirrorResult, SIDE_BY_SIDE, retention};
 use kavka_cluster_client::admin::topics::NewTopic;
@@ -31,6 +32,7 @@ impl Copier<'_> {
         let mirror = self.mirror;
         self.trust.check_cluster_id().await?;
         let names = &self.note_older_records(names, source).await?;
+        let plans = Box::pin(mirror.plan_durability(names, [source, copy])).await?;
         let (mut wanted, mut claims) = (Vec::new(), Vec::new());
         for (name, configs) in mirror.source_configs(names, upstream).await? {
             match (configs, source.topic(&name).at_source()) {
@@ -58,7 +60,12 @@ impl Copier<'_> {
         }
         mirror.replace_topics(&claims).await?;
         let creations = stream::iter(&wanted).map(async |(name, original, configs)| {
-            (name, self.create(name, original, configs.values.clone()).await)
+            let durability = plans.get(name).map(|[_, new]| *new).unwrap_or_default();
+            (
+                name,
+                self.create(name, original, durability, configs.values.clone())
+                    .await,
+            )
         });
         let mut created = BTreeMap::new();
         for (name, result) in creations
@@ -82,7 +89,10 @@ impl Copier<'_> {
             "The mirror begins to copy {}.",
             some_of(begun.iter().map(|it| it.to_string()))
         ));
-        mirror.warn_of_weaker_durability(&begun, source, copy).await
+        for text in Box::pin(mirror.weaker_copies(&begun, [source, copy])).await? {
+            mirror.remark(format!("Warning: {text}"));
+        }
+        Ok(())
     }
 
     /// Returns the claim under which the topic was created, and the configs that the destination takes.
@@ -90,6 +100,7 @@ impl Copier<'_> {
         &self,
         name: &str,
         original: &Topic,
+        durability: Durability,
         mut values: Values,
     ) -> MirrorResult<(TopicEntry, Values)> {
         let mirror = self.mirror;
@@ -97,15 +108,17 @@ impl Copier<'_> {
         let Some(claim) = claim.filter(|it| it.mirror == mirror.settings.name && it.id.is_none()) else {
             refuse!("Another mirror has just begun to copy it.");
         };
-        let marked = configs::limits(MARK, &mirror.retention_while_marked());
+        let mut own = configs::limits(MARK, &mirror.retention_while_marked());
+        own.extend(
+            durability
+                .min_isr
+                .map(|min| (MIN_ISR.to_owned(), min.to_string())),
+        );
         let topic = |values: &Values| NewTopic {
             name: name.to_owned(),
             partitions: Some(original.partitions.len() as i32),
-            replication_factor: mirror
-                .settings
-                .replication_factor
-                .or(mirror.store.replication_factor()),
-            configs: values.clone().into_iter().chain(marked.clone()).collect(),
+            replication_factor: durability.replicas.map(|count| count as i16),
+            configs: values.clone().into_iter().chain(own.clone()).collect(),
             ..NewTopic::default()
         };
         let mut created = mirror.destination.create_topic(&topic(&values)).await;

@@ -135,16 +135,9 @@ impl Restore<'_> {
         }
     }
 
-    /// Gives each target its replicas and configs, and says where those promise less than the source's did.
+    /// Gives each target its replicas and configs, and notes where those promise less than the source's did.
     async fn apply_settings(&self, targets: &mut [Target]) -> MirrorResult {
-        // A broker that is down just now counts too.
-        let brokers = self
-            .destination
-            .registrations_with_fenced()
-            .await
-            .at_destination()?
-            .nodes
-            .len();
+        let brokers = self.destination.broker_count().await?;
         let (default_min_isr, mut changes) = (self.destination.default_min_isr().await, Vec::new());
         for Target { name, manifest, .. } in targets {
             let source = Durability {
@@ -154,22 +147,37 @@ impl Restore<'_> {
             manifest.replicas = self
                 .settings
                 .replication_factor
-                .unwrap_or(manifest.replicas.min(brokers as i16));
+                .unwrap_or(manifest.replicas.min(brokers));
+            let replicas = Some(manifest.replicas.into()).filter(|count| *count > 0);
+            if let Some(min) = source
+                .min_isr_for(replicas)
+                .filter(|min| Some(*min) > default_min_isr)
+            {
+                manifest
+                    .configs
+                    .entry(MIN_ISR.to_owned())
+                    .or_insert(min.to_string());
+            }
             configs::translate(&mut manifest.configs);
             manifest.configs.extend(self.settings.configs.clone());
             if configs::is_marked(&manifest.configs) {
                 refuse!("That value of {MARK_KEY} would keep {name} read-only.");
             }
             let copy = Durability {
-                replicas: Some(manifest.replicas.into()),
+                replicas,
                 min_isr: configs::number(&manifest.configs, MIN_ISR).or(default_min_isr),
             };
             changes.push((name.clone(), source, copy));
         }
-        for text in weaker_durability(changes) {
-            self.backup.remark(format!(
-                "Warning: {text} --replication-factor and --config change that."
-            ));
+        let chosen = Durability {
+            replicas: self.settings.replication_factor.map(i64::from),
+            min_isr: configs::number(&self.settings.configs, MIN_ISR),
+        };
+        for text in weaker_durability(changes, chosen) {
+            let text = format!("{text} If that is meant, say so with --replication-factor or --config.");
+            self.judgement
+                .borrow_mut()
+                .add(Kind::LeftOut, Part::Configs, text);
         }
         Ok(())
     }

@@ -144,6 +144,7 @@ impl Sites {
         // A site's invariants go by its own setup, but a topic would bring along that of its source.
         let is_unclean = self.worlds[site].setup.has_unclean_elections.to_string();
         let on_loss = self.on_loss();
+        let replication_factor = (self.worlds[site].setup.brokers.len() == 1).then_some(1);
         let host = Link { from: 0, to: site }.command_host();
         self.start_on_backup(host, site, async move |backup, destination| {
             let restoration = Restoration {
@@ -152,7 +153,7 @@ impl Sites {
                 at_ms: Some(at_ms),
                 selection: selection(&Vec::from_iter(names.keys().cloned()).join(",")),
                 renames: names.into_iter().filter(|(old, new)| old != new).collect(),
-                replication_factor: None,
+                replication_factor,
                 configs: [("unclean.leader.election.enable".to_owned(), is_unclean)].into(),
                 has_groups: true,
                 has_acls: false,
