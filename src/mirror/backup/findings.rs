@@ -111,6 +111,9 @@ impl Judgement {
                 text,
             );
         }
+        if let Some(text) = &manifest.warning {
+            self.add(Kind::Unseen, Part::Records, text);
+        }
         if !manifest.has_caught_up() {
             let is_new =
                 checkpoint.complete_ms.is_some() && catalog.lacks.young_topics.contains(&manifest.topic);
@@ -167,6 +170,22 @@ mod findings_test {
         manifest.groups.entry("billing".to_owned()).or_default();
         judgement.manifest(&checkpoint, &catalog, &manifest, Stage::Final);
         assert!(judgement.is_complete() && judgement.notes().concat().contains("billing"));
+    }
+
+    #[test]
+    fn copy_that_may_bring_back_deleted_keys_is_a_loss() {
+        let manifest = Manifest {
+            warning: Some("Deleted keys may come back.".to_owned()),
+            ..Manifest::default()
+        };
+        let mut judgement = Judgement::default();
+        judgement.manifest(
+            &Checkpoint::default(),
+            &Catalog::default(),
+            &manifest,
+            Stage::Final,
+        );
+        assert_eq!(judgement.losses(), ["Deleted keys may come back."]);
     }
 
     #[test]

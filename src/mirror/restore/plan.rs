@@ -303,17 +303,11 @@ impl Restore<'_> {
                 "Warning: No group that gets committed offsets matches '{pattern}'."
             ));
         }
-        for Target { manifest, .. } in targets {
-            if !manifest.has_caught_up() {
-                backup.say(format!(
-                    "Warning: The backup had only a part of {} by then.",
-                    manifest.topic
-                ));
-            }
-            manifest
-                .warning
-                .iter()
-                .for_each(|text| backup.say(format!("Warning: {text}")));
+        for Target { manifest, .. } in targets.iter().filter(|it| !it.manifest.has_caught_up()) {
+            backup.say(format!(
+                "Warning: The backup had only a part of {} by then.",
+                manifest.topic
+            ));
         }
     }
 

@@ -176,6 +176,7 @@ impl Sites {
             .filter(|(name, _)| !name.starts_with('_'));
         arrivals.any(|(_, at_ms)| Some(*at_ms) >= time.complete_ms)
             || !facts.denied_until_ms.is_empty()
+            || time.topics.values().any(|it| it.warning.is_some())
             || self
                 .partitions(0)
                 .iter()
