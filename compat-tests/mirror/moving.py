@@ -93,7 +93,9 @@ def move(bootstrap: str, destination: Cluster, schema_store: Cluster) -> None:
         register_schemas(old)
         wait_for("the destination's registry", lambda: rest(new, "config"))
         registries = {"source.schema.registry.url": old, "destination.schema.registry.url": new}
-        mirror = Mirror("move", bootstrap, destination, registries)
+        # A registry that keeps its topic in the source is found without being named.
+        is_found = bootstrap == schema_store.bootstrap
+        mirror = Mirror("move", bootstrap, destination, {} if is_found else registries)
         run_at_source(application, mirror, source, copy)
         with mirror.copying():
             copy.expect_copy_of(source, *TOPICS)

@@ -8,6 +8,7 @@ use std::time::Duration;
 use regex::Regex;
 
 use crate::OnLoss;
+use crate::schemas::finding::SCHEMAS_TOPIC;
 use kavka_cluster_client::mirror_state::STATE_TOPIC;
 use kavka_cluster_client::{ClientSettings, Properties};
 use kavka_concepts::copy_append::MARK_KEY;
@@ -163,7 +164,7 @@ impl Choice {
 
 /// Such a topic is never copied or restored.
 pub(crate) fn is_reserved(name: &str) -> bool {
-    is_internal(name) || [STATE_TOPIC, "_schemas", REMOTE_LOG_METADATA_TOPIC].contains(&name)
+    is_internal(name) || [STATE_TOPIC, SCHEMAS_TOPIC, REMOTE_LOG_METADATA_TOPIC].contains(&name)
 }
 
 impl Selection {
@@ -190,6 +191,18 @@ impl Selection {
         let is_vendors = INTERNAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
             && !name.starts_with("_confluent-ksql-");
         !is_reserved(name) && self.topics.has(name) && (!is_vendors || self.topics.included.names(name))
+    }
+
+    /// Only the very name counts, since a pattern such as `_.*` is not meant for the schemas.
+    pub(crate) fn excludes_schemas(&self) -> bool {
+        self.topics.excluded.names(SCHEMAS_TOPIC)
+    }
+
+    /// All chosen groups, unless a pattern chooses some.
+    pub(crate) fn named_groups(&self) -> Option<Vec<String>> {
+        let Choice { included, excluded } = &self.groups;
+        let names = included.exact_names().filter(|name| self.has_group(name));
+        (included.expressions.is_empty() || excluded.matches("")).then(|| names.map(str::to_owned).collect())
     }
 
     pub(crate) fn group_patterns(&self) -> &Patterns {

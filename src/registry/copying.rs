@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::client::{
     RegistryCallError, RegistryCallResult, RegistryClient, SchemaText, SubjectVersion, in_path,
 };
+use super::cluster::Identity;
 use super::subject;
 
 const LEVEL: &str = "compatibilityLevel";
@@ -41,6 +42,12 @@ pub struct SubjectList {
 /// Parts `:.eu:orders` into `:.eu:` and `orders`. The first part is empty in the default context.
 pub fn context_and_name(subject: &str) -> (&str, &str) {
     subject.split_at(subject.len() - subject::split(subject).1.len())
+}
+
+/// The host and the URL of the instance that has joined a registry's group with this metadata.
+pub fn instance_of_member(metadata: &[u8]) -> Option<(String, String)> {
+    let identity = Identity::of(&super::json::parse(metadata).ok()?)?;
+    Some((identity.host.clone(), identity.url()))
 }
 
 fn in_context(context: &str) -> String {
@@ -98,6 +105,12 @@ impl RegistryClient {
             };
         };
         Ok(SubjectList { names, may_be_cut })
+    }
+
+    /// The id of the Kafka cluster that has the registry's topic. Not every registry tells it.
+    pub async fn cluster_id(&self) -> RegistryCallResult<Option<String>> {
+        let answer = self.find::<Value>("/v1/metadata/id").await?;
+        Ok(answer.and_then(|it| Some(it["scope"]["clusters"]["kafka-cluster"].as_str()?.to_owned())))
     }
 
     /// The number of each version, and whether it is live.

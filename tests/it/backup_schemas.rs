@@ -79,24 +79,23 @@ fn schemas_come_back_with_their_ids_in_several_restores() {
         register(&from, subject, &format!("Record{index}"));
     }
     let once = "backup run --once --topics orders,later";
-    backup.expect(&source, once, 0, &["schemas are left out"]);
-    for _ in 0..2 {
-        backup.expect(&source, &with(&from, once), 0, &[]);
-    }
+    backup.expect(&source, &format!("{once} --exclude-topics _schemas"), 0, &[]);
+    assert!(files_with(&backup, "shop.Shared").is_empty());
+    // The registry is found without being named.
+    backup.expect(&source, once, 0, &[]);
+    assert!(!files_with(&backup, "shop.Shared").is_empty());
+    backup.expect(&source, &with(&from, once), 0, &[]);
     assert!(files_with(&backup, "unrelated").is_empty());
-    backup.expect(&node, "restore --dry-run", 0, &["schemas are left out"]);
-    backup.expect(&node, &with(&to, "restore --dry-run"), 0, &["gets 6 versions"]);
+    let bare = Node::start(&[]);
+    backup.expect(&bare, "restore", 1, &["schemas are left out", "--accept-loss"]);
+    backup.expect(&bare, "restore --exclude-topics _schemas", 0, &[]);
+    backup.expect(&node, "restore --dry-run", 0, &["gets 6 versions"]);
     register(&to, "own-value", "Own");
     backup.expect(&node, &with(&to, "restore"), 1, &["The id 1 means another"]);
     purge(&to, "own-value");
     assert_eq!(Http::to(&to).get("/subjects?deleted=true"), json!([]));
 
-    backup.expect(
-        &node,
-        &with(&to, "restore --topics orders"),
-        0,
-        &["gets 5 versions"],
-    );
+    backup.expect(&node, "restore --topics orders", 0, &["gets 5 versions"]);
     assert!(register(&to, "own-value", "Own") > 1_000_000);
     backup.expect(&node, &with(&to, "restore"), 0, &["1 version of later-shop.Note"]);
     wait_until_equal(
@@ -115,13 +114,32 @@ fn schemas_come_back_with_their_ids_in_several_restores() {
     damage(&backup, "shop.Shared");
     let line = "restore --topics later --rename later=last";
     backup.expect(&node, &with(&to, line), 1, &["is damaged"]);
-    backup.expect(&node, line, 0, &["is damaged"]);
+    backup.expect(&node, line, 1, &["is damaged", "--accept-loss"]);
     backup.expect(
         &node,
         &with(&to, &format!("{line} --skip-damaged")),
         0,
         &["is damaged"],
     );
+}
+
+#[test]
+fn registry_that_cannot_be_used_without_its_name_is_a_loss_that_the_backup_remembers() {
+    let ((node, port), backup) = (
+        node_with_registry(&[("kavka.schema.registry.topic", "own")]),
+        Folder::new(),
+    );
+    create_topics(&node, "orders");
+    register(&port, "orders-value", "Order");
+    let (once, words) = (
+        "backup run --once --topics orders",
+        ["unless --schema-registry names it", "--accept-loss"],
+    );
+    backup.expect(&node, once, 1, &words);
+    backup.expect(None, "backup verify", 1, &words);
+    backup.expect(&node, "restore --rename orders=old --dry-run", 1, &words);
+    backup.expect(&node, &with(&port, once), 0, &[]);
+    backup.expect(None, "backup verify", 0, &[]);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::mirror_acls::create_topics;
 use crate::schema_registry::{Http, node_with_registry};
 use crate::support::mirror::MirrorFile;
-use crate::support::node::wait_until;
+use crate::support::node::{Node, wait_until};
 use crate::support::ports::Port;
 
 const NOT_PERMITTED: u32 = 42205;
@@ -64,8 +64,12 @@ fn schemas_keep_their_ids_there_and_back() {
     ask(&from, "DELETE /subjects/orders-value/versions/1", Value::Null);
     ask(&from, "DELETE /subjects/orders-shop.Refund", Value::Null);
     ask(&from, "PUT /config/stays-value", json!({ "normalize": true }));
-    MirrorFile::new(&source, &node, "").expect("check", 0, &["no schemas are copied"]);
-    let mut mirror = MirrorFile::new(&source, &node, &urls(&from, &to));
+    let bare = Node::start(&[]);
+    let words = ["No schema registry is found at the destination", "--accept-loss"];
+    MirrorFile::new(&source, &bare, "").expect("check", 1, &words);
+    MirrorFile::new(&source, &bare, "topics.exclude=_schemas").expect("check", 0, &[]);
+    // Both registries are found without being named.
+    let mut mirror = MirrorFile::new(&source, &node, "");
     mirror.expect("check", 0, &["6 subjects"]);
     assert_eq!(Http::to(&to).get("/subjects?deleted=true"), json!([]));
 
@@ -125,11 +129,7 @@ fn id_of_another_schema_holds_up_only_its_subject() {
     register(&to, "a-value", "Other");
     register(&to, "own-value", "Own");
     let half = format!("source.schema.registry.url=127.0.0.1:{from}");
-    MirrorFile::new(&source, &node, &half).expect(
-        "check",
-        1,
-        &["destination.schema.registry.url is missing"],
-    );
+    MirrorFile::new(&source, &node, &half).expect("check", 1, &["The id 1 means another"]);
     let mut mirror = MirrorFile::new(&source, &node, &urls(&from, &to));
     mirror.expect(
         "check",

@@ -48,6 +48,8 @@ pub struct GroupMember {
     pub target_assignment: Option<BTreeSet<TopicPartition>>,
     /// In a consumer group, false for a member that still speaks the classic protocol.
     pub is_upgraded: Option<bool>,
+    /// What the member of a stable classic group has joined with.
+    pub metadata: Bytes,
 }
 
 /// False for the classic groups of other programs, such as Kafka Connect's workers.
@@ -171,6 +173,7 @@ fn consumer_group(
         assignment: partitions(&member.assignment),
         target_assignment: Some(partitions(&member.target_assignment)),
         is_upgraded: (member.member_type >= 0).then_some(member.member_type == CONSUMER_MEMBER_TYPE),
+        metadata: Bytes::new(),
     });
     Ok(GroupDescription {
         state: group.group_state.to_string(),
@@ -194,6 +197,7 @@ fn classic_group(
             instance_id: described.group_instance_id.as_ref().map(ToString::to_string),
             client_id: described.client_id.to_string(),
             host: described.client_host.to_string(),
+            metadata: described.member_metadata.clone(),
             ..GroupMember::default()
         };
         if is_consumer_protocol(&group.protocol_type) && !described.member_assignment.is_empty() {

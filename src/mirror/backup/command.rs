@@ -84,7 +84,8 @@ pub fn cluster_flags() -> impl Iterator<Item = Arg> {
     let registry = value(
         "schema-registry",
         "URL",
-        "The default is the property schema.registry.url, or the variable SCHEMA_REGISTRY_URL.",
+        "The default is the property schema.registry.url, the variable SCHEMA_REGISTRY_URL, or the cluster's own \
+         registry. To do without schemas, exclude the topic _schemas.",
     );
     SELECTION
         .into_iter()

@@ -51,6 +51,7 @@ use positions::Shortfalls;
 
 pub struct Restoration {
     pub destination: Cluster,
+    /// Without this, the restore looks for the cluster's registry.
     pub registry: Option<RegistryClient>,
     pub at_ms: Option<i64>,
     pub selection: Selection,
@@ -66,6 +67,20 @@ pub struct Restoration {
     pub takes_partial_copies: bool,
     pub on_loss: OnLoss,
     pub is_dry_run: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum RestoredAcls {
+    None,
+    /// An ALLOW may have been revoked since the backup, but without its DENYs a topic would be more open.
+    Denials,
+    All,
+}
+
+impl Restoration {
+    pub(crate) fn wants_schemas(&self) -> bool {
+        self.registry.is_some() || !self.selection.excludes_schemas()
+    }
 }
 
 /// One topic that is restored.
@@ -150,7 +165,7 @@ impl Backup {
                     restore.leave_out(target, MirrorError::Refused(why.to_owned()))?;
                 }
                 restore.drop_unfinished(&mut targets);
-                Box::pin(schemas.apply(settings, judgement)).await?;
+                Box::pin(schemas.apply(judgement)).await?;
                 Box::pin(restore.bring_back(&checkpoint, &mut targets)).await
             };
             steps.await.or_else(|error| {

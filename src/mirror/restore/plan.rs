@@ -195,7 +195,7 @@ impl Restore<'_> {
             topics: &|name| settings.selection.matches_topic(name),
             groups: settings.has_groups.then_some(has_group),
             // Where there are schemas, their plan judges just the subjects that these topics need.
-            has_schemas: settings.registry.is_some() && checkpoint.schemas.is_none(),
+            has_schemas: settings.wants_schemas() && checkpoint.schemas.is_none(),
         };
         judgement.merge(Judgement::of_checkpoint(checkpoint, catalog, &wanted));
         for Target { manifest, .. } in targets {

@@ -272,7 +272,7 @@ impl<'a> Importer<'a> {
             .at_destination()?;
         let there = unless_hidden(self.registries.source.all_versions(subject).await).at_source()?;
         if !here.is_empty() && here == there {
-            refuse!("Both URLs lead to one schema registry. Remove source.schema.registry.url.");
+            refuse!("Both URLs lead to one schema registry. If both clusters share it, give it one URL.");
         }
         Ok([here, there]
             .map(|it| it.into_keys().next_back().unwrap_or(0))

@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 
 use super::import::Importer;
 use super::listing::Listing;
-use super::{COPYING_SCHEMAS, Purpose, Registries, Visits, url_of, visit};
+use super::{COPYING_SCHEMAS, Purpose, Registries, Visits, visit};
 use crate::check::{Remarks, some_of};
 use crate::completeness::{Judgement, Kind, OnLoss, Part};
 use crate::error::At;
 use crate::positions::TopicIds;
 use crate::{Mirror, MirrorError, MirrorResult};
 use kavka_cluster_client::mirror_state::STATE_TOPIC;
-use kavka_shell::registry::URL;
 use kavka_shell::units::{counted, listed};
 
 /// The copier may be at the same subject, and a version can be deleted only after those that refer to it.
@@ -57,10 +56,7 @@ impl Mirror {
         purpose: Purpose,
         judgement: &mut Judgement,
     ) -> MirrorResult {
-        let Some(registries) = self.registries()? else {
-            if let Some(note) = self.unused_registry().await? {
-                judgement.add(Kind::Excluded, Part::Schemas, note);
-            }
+        let Some(registries) = self.registries().await? else {
             return Ok(());
         };
         let (listing, visits) = self
@@ -104,34 +100,25 @@ impl Mirror {
         Ok((listing, visits))
     }
 
-    /// The note for a mirror that copies no schemas, if there seem to be some.
-    async fn unused_registry(&self) -> MirrorResult<Option<String>> {
-        let is_in_use = url_of(&self.settings.destination).is_some()
-            || self
-                .source
-                .metadata(None)
-                .await
-                .at_source()?
-                .topic("_schemas")
-                .is_ok();
-        Ok(is_in_use.then(|| {
-            format!(
-                "A schema registry is in use, but no schemas are copied. For that, source.{URL} and \
-                 destination.{URL} must name two registries."
-            )
-        }))
-    }
-
     pub(crate) async fn check_schemas(&self, topics: &BTreeSet<String>, remarks: &mut Remarks) {
-        let checked = self.tell_of_schemas(topics, remarks).await;
+        let found = self.registries().await;
+        let Some(registries) = remarks
+            .judgement
+            .seen(Part::Schemas, "The schemas", found)
+            .flatten()
+        else {
+            return;
+        };
+        let checked = self.tell_of_schemas(registries, topics, remarks).await;
         remarks.judgement.obstacles(Part::Schemas, checked.err());
     }
 
-    async fn tell_of_schemas(&self, topics: &BTreeSet<String>, remarks: &mut Remarks) -> MirrorResult {
-        let Some(registries) = self.registries()? else {
-            remarks.notes.extend(self.unused_registry().await?);
-            return Ok(());
-        };
+    async fn tell_of_schemas(
+        &self,
+        registries: Registries,
+        topics: &BTreeSet<String>,
+        remarks: &mut Remarks,
+    ) -> MirrorResult {
         let mut own = registries
             .destination
             .all_subjects()

@@ -1,5 +1,5 @@
-//! Copies schemas with their ids. `listing` finds the subjects, `rules` chooses among them, `import` copies
-//! one, and `judging` names what the destination lacks.
+//! Copies schemas with their ids. `finding` finds a registry, and `listing` its subjects. `rules` chooses
+//! among those, `import` copies one, and `judging` names what the destination lacks.
 //!
 //! A subject that is named after a mirrored topic stays in the mode IMPORT until that is promoted. A *shared
 //! subject* is named after no topic, so producers at the destination may need it at any time. It has that
@@ -11,6 +11,7 @@
 //! No registry tells what has changed. So the copier looks for new subjects and new ids, which records may
 //! need at once, and visits a few of the other subjects in turn.
 
+pub(crate) mod finding;
 pub(crate) mod import;
 mod judging;
 pub(crate) mod listing;
@@ -20,12 +21,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt, stream};
+use tokio::time::sleep;
 
 use crate::completeness::Judgement;
+use crate::destination::may_pass;
 use crate::error::{At, refuse};
 use crate::positions::TopicIds;
 use crate::settings::Side;
 use crate::{Mirror, MirrorError, MirrorResult, SIDE_BY_SIDE};
+use finding::{Registry, SEARCH_SECONDS, Search};
 use import::{Comparison, Importer};
 use kavka_cluster_client::ClusterError;
 use kavka_cluster_client::mirror_state::{Change, State, SubjectEntry};
@@ -235,23 +239,58 @@ async fn visit(
 }
 
 impl Mirror {
-    fn registry(side: &Side) -> MirrorResult<RegistryClient> {
-        let prefix = side.prefix;
-        let Some(url) = url_of(side) else {
-            refuse!("{prefix}.{URL} is missing.")
+    fn named_registry(side: &Side) -> MirrorResult<Option<Registry>> {
+        let Some(url) = url_of(side).map(str::to_owned) else {
+            return Ok(None);
         };
-        client_of(url, &side.properties).or_else(|error| refuse!("{prefix}.{URL}: {error}"))
+        let client = client_of(&url, &side.properties);
+        let client = client.or_else(|error| refuse!("{}.{URL}: {error}", side.prefix))?;
+        Ok(Some(Registry { url, client }))
     }
 
-    /// Nothing is copied unless the file's source has a registry, and that is not the destination's too.
-    fn registries(&self) -> MirrorResult<Option<Registries>> {
+    async fn destination_registry(&self) -> MirrorResult<Registry> {
+        let search = Search {
+            cluster: &self.destination,
+            side: MirrorError::Destination,
+            setting: &format!("{}.{URL}", self.settings.destination.prefix),
+            second: self.settings.second,
+        };
+        match Self::named_registry(&self.settings.destination)? {
+            Some(named) => Ok(named),
+            None => Box::pin(search.demand()).await,
+        }
+    }
+
+    /// Nothing is copied if the source has no registry, or if the file says that both sides share one.
+    async fn registries(&self) -> MirrorResult<Option<Registries>> {
         let urls = [&self.settings.source, &self.settings.destination].map(url_of);
-        if urls[usize::from(self.settings.is_reversed)].is_none() || urls[0] == urls[1] {
-            return Ok(None);
+        let is_declined = match urls[usize::from(self.settings.is_reversed)] {
+            Some(_) => urls[0] == urls[1],
+            None => self.settings.selection.excludes_schemas(),
+        };
+        let search = Search {
+            cluster: &self.source,
+            side: MirrorError::Source,
+            setting: &format!("{}.{URL}", self.settings.source.prefix),
+            second: self.settings.second,
+        };
+        let source = match Self::named_registry(&self.settings.source)? {
+            _ if is_declined => None,
+            None => Box::pin(search.run()).await?,
+            named => named,
+        };
+        let Some(source) = source else { return Ok(None) };
+        let destination = self.destination_registry().await?;
+        // Two networks can have the same name for their registries.
+        if source.url == destination.url {
+            refuse!(
+                "Both schema registries have the address {:.200}. Set source.{URL} and destination.{URL}.",
+                source.url
+            );
         }
         Ok(Some(Registries {
-            source: Self::registry(&self.settings.source)?,
-            destination: Self::registry(&self.settings.destination)?,
+            source: source.client,
+            destination: destination.client,
         }))
     }
 
@@ -262,7 +301,7 @@ impl Mirror {
     ) -> MirrorResult<Listing> {
         let mut listing = Listing::read(&registries.source, topics).await?;
         let (state, source) = (self.state(), &self.settings.source);
-        listing.has_login = listing::has_login(url_of(source).unwrap_or_default(), &source.properties);
+        listing.has_login = url_of(source).is_some_and(|url| listing::has_login(url, &source.properties));
         // Only a request by name tells a subject that is now hidden from one that is deleted.
         for name in state.subjects.keys().filter(|it| topics.contains(topic_of(it))) {
             if listing.names.insert(name.clone()) {
@@ -282,7 +321,11 @@ impl Mirror {
         note: &dyn Fn(Judgement),
     ) -> MirrorResult {
         if memory.registries.is_none() {
-            memory.registries = self.registries()?;
+            memory.registries = match self.registries().await {
+                // Other jobs report an outage, and the cluster may have no registry at all.
+                Err(error) if may_pass(&error) => return Ok(()),
+                found => found?,
+            };
         }
         let SchemaMemory {
             registries: Some(registries),
@@ -291,6 +334,7 @@ impl Mirror {
             passes,
         } = memory
         else {
+            sleep(self.seconds(SEARCH_SECONDS)).await;
             return Ok(());
         };
         let topics = BTreeSet::from_iter(self.copied_topics(&self.state()).into_keys());
@@ -321,7 +365,12 @@ impl Mirror {
             verdict(visits).and(found)
         };
         let copied = Box::pin(copy).await;
-        copied.and(Box::pin(self.forget_released_subjects(&registries.destination)).await)
+        let copied = copied.and(Box::pin(self.forget_released_subjects(&registries.destination)).await);
+        // A registry that was found may have moved.
+        memory
+            .registries
+            .take_if(|_| copied.as_ref().is_err_and(may_pass));
+        copied
     }
 
     /// Only the copier removes entries, because a request of its own may have set the mode after a promotion.
@@ -359,7 +408,7 @@ impl Mirror {
     pub(crate) async fn release_schemas(&self, topics: &TopicIds) -> MirrorResult {
         match self.subjects_to_release(topics).as_slice() {
             [] => Ok(()),
-            subjects => end_imports(&Self::registry(&self.settings.destination)?, subjects).await,
+            subjects => end_imports(&self.destination_registry().await?.client, subjects).await,
         }
     }
 }

@@ -32,7 +32,7 @@ impl Identity {
     }
 
     /// Returns `None` for a member that kavka does not understand.
-    fn of(metadata: &Value) -> Option<Self> {
+    pub(crate) fn of(metadata: &Value) -> Option<Self> {
         let identity = Self::deserialize(metadata).ok()?;
         let is_host = identity
             .host

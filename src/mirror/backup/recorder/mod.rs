@@ -42,6 +42,7 @@ use crate::jobs::Jobs;
 use crate::reading::may_be;
 use crate::reading::trust::{Agreement, Trust};
 use crate::reading::witnesses::confirmed_cluster_id;
+use crate::schemas::finding::{SEARCH_SECONDS, Search};
 use crate::{MirrorError, MirrorResult, Patterns, Selection};
 use kavka_buckets::StoreError;
 use kavka_cluster_client::Cluster;
@@ -62,6 +63,7 @@ const EXPIRING: &str = "deleting what has expired";
 
 pub struct Recording {
     pub source: Cluster,
+    /// Without this, the backup looks for the cluster's registry.
     pub registry: Option<RegistryClient>,
     pub selection: Selection,
     /// In these compacted topics, offsets at a log's end that the source does not serve count as a gap.
@@ -90,6 +92,8 @@ struct Recorder<'a> {
     /// The client for a call about many partitions or groups, which must not wait long for one of them.
     brief: Cluster,
     cluster_id: String,
+    /// It is an error if the cluster has a registry that cannot be used.
+    registry: RefCell<MirrorResult<Option<RegistryClient>>>,
     trust: Trust<'a>,
     /// The agreement in which all configs were last read. It is `None` while they are due again.
     configs_agreement: Cell<Option<Agreement>>,
@@ -111,7 +115,7 @@ struct Recorder<'a> {
     /// True once this process has made the ledger complete.
     has_completed: Cell<bool>,
     last_progress: Cell<Instant>,
-    /// The note that groups may be hidden, if that is so.
+    /// The finding that groups may be hidden, if that is so.
     hidden_groups: RefCell<Vec<String>>,
     /// The chosen topics whose names the backup knows, and that the user may not describe.
     hidden_topics: RefCell<BTreeSet<String>>,
@@ -135,6 +139,7 @@ impl Backup {
                 settings,
                 brief: brief.clone(),
                 cluster_id: cluster_id.clone(),
+                registry: RefCell::new(Ok(settings.registry.clone())),
                 trust: Trust::new(brief.clone(), cluster_id, &settings.selection, self.second),
                 configs_agreement: Cell::new(None),
                 jobs: Jobs::new("backup", self.second, &self.print),
@@ -179,6 +184,7 @@ impl Backup {
 impl Recorder<'_> {
     async fn run(&self) -> MirrorResult {
         self.check_label().await?;
+        self.find_registry().await?;
         self.trust.try_first_agreement().await;
         let mut writer = Box::pin(Writer::resume(self)).await?;
         self.backup
@@ -194,6 +200,7 @@ impl Recorder<'_> {
             Box::pin(async { match self.following.run(self).await {} }),
             Box::pin(self.keep_reporting()),
             Box::pin(self.tell_of_groups()),
+            Box::pin(self.keep_finding_registry()),
         ];
         match self.settings.is_single {
             true => self.jobs.note(EXPIRING, Box::pin(self.choose_oldest()).await),
@@ -214,6 +221,35 @@ impl Recorder<'_> {
         }
         Box::pin(self.report_end(&result)).await;
         result
+    }
+
+    /// It fails only in an outage, which changes nothing of what is known.
+    async fn find_registry(&self) -> MirrorResult {
+        if self.settings.registry.is_some() || self.settings.selection.excludes_schemas() {
+            return Ok(());
+        }
+        let search = Search {
+            cluster: &self.brief,
+            side: MirrorError::Source,
+            setting: "--schema-registry",
+            second: self.backup.second,
+        };
+        match Box::pin(search.run()).await {
+            Err(error @ MirrorError::Source(_)) => return Err(error),
+            found => *self.registry.borrow_mut() = found.map(|it| it.map(|it| it.client)),
+        }
+        Ok(())
+    }
+
+    async fn keep_finding_registry(&self) -> MirrorError {
+        loop {
+            sleep(self.backup.seconds(SEARCH_SECONDS)).await;
+            let _ = self.find_registry().await;
+        }
+    }
+
+    fn lacks_registry(&self) -> bool {
+        matches!(*self.registry.borrow(), Ok(None))
     }
 
     /// It tries once, and like the other jobs it never ends.

@@ -113,8 +113,8 @@ impl Recorder<'_> {
         lacks.newer_acls = self.failure_in(READING_ACLS);
         if checkpoint.schemas.is_none() {
             lacks.schemas = lacks.newer_schemas.take();
-        } else if self.settings.registry.is_none() {
-            let text = "The schemas are from an earlier run, because the backup now lacks --schema-registry.";
+        } else if self.lacks_registry() {
+            let text = "The schemas are from an earlier run, because the backup now has no registry.";
             lacks.newer_schemas = Some(text.to_owned());
         }
         if checkpoint.acls.is_none() {
@@ -132,7 +132,7 @@ impl Recorder<'_> {
         lacks.groups = self.failure_in(READING_GROUPS).or(lacks.groups.take());
         lacks.records = ledger.loss.clone().map(|(_, text)| text).or(lacks.records.take());
         lacks.newer_acls = self.failure_in(READING_ACLS).or(lacks.newer_acls.take());
-        if self.settings.registry.is_some() {
+        if !self.lacks_registry() {
             let text =
                 "If the registry was lost with the cluster, the schemas of the last records may be missing.";
             lacks.newer_schemas = self.failure_in(READING_SCHEMAS).or(Some(text.to_owned()));

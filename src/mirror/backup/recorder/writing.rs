@@ -329,18 +329,14 @@ impl<'a> Writer<'a> {
 
     async fn read_schemas(&mut self) -> Document {
         let (recorder, backup) = (self.recorder, self.recorder.backup);
-        let began = Instant::now();
-        let schemas = recorder
-            .unless_stopping(Box::pin(self.schemas.read(
-                backup,
-                recorder.settings,
-                &self.catalog,
-            )))
-            .await;
-        // Without a registry, that was only a look for one.
-        if recorder.settings.registry.is_none() {
+        let Some(registry) = recorder.registry.borrow().clone()? else {
             return Ok(None);
-        }
+        };
+        let began = Instant::now();
+        let read = self
+            .schemas
+            .read(backup, recorder.settings, &registry, &self.catalog);
+        let schemas = recorder.unless_stopping(Box::pin(read)).await;
         // A large registry must not use up the patience of a single backup.
         if schemas.is_ok() {
             recorder
@@ -348,7 +344,7 @@ impl<'a> Writer<'a> {
                 .update(|it| (it + began.elapsed()).min(Instant::now()));
         }
         recorder.jobs.note(READING_SUBJECTS, self.schemas.check_whole());
-        schemas
+        schemas.map(Some)
     }
 
     /// A single backup has no later checkpoint that could get the ACLs, so it waits for an agreement and

@@ -15,6 +15,7 @@ use crate::check::some_of;
 use crate::completeness::{Judgement, Kind, Part};
 use crate::error::{At, refuse};
 use crate::restore::{Restoration, Target};
+use crate::schemas::finding::Search;
 use crate::schemas::import::{REFERENCE_DEPTH_MAX, is_present, write_floor};
 use crate::schemas::rules::{ID_GAP, topic_of};
 use crate::schemas::unless_hidden;
@@ -27,12 +28,13 @@ use kavka_shell::units::counted;
 
 const ENTRIES_AT_ONCE: usize = 1000;
 const STILL_REFERRED_TO: u32 = 42206;
-const WAY_OUT: &str = "A restore that is given no registry leaves the schemas out. For that, drop \
-    --schema-registry, the property schema.registry.url and the variable SCHEMA_REGISTRY_URL. If the cause \
-    is a subject TOPIC-key or TOPIC-value that no other refers to, --exclude-topics TOPIC restores the rest.";
+const WAY_OUT: &str = "To leave the schemas out, add --exclude-topics _schemas, and drop --schema-registry, \
+    the property schema.registry.url and the variable SCHEMA_REGISTRY_URL. If the cause is a subject \
+    TOPIC-key or TOPIC-value that no other refers to, --exclude-topics TOPIC restores the rest.";
 
 pub(crate) struct SchemaPlan {
     store: Store,
+    registry: Option<RegistryClient>,
     /// Each comes after those that it refers to. Only the missing ones are imported.
     versions: Vec<Wanted>,
     /// The subjects that are written to.
@@ -171,12 +173,13 @@ impl SchemaPlan {
     ) -> MirrorResult<Self> {
         let mut plan = Self {
             store: Store::new(settings.destination.clone(), backup.clock.clone()),
+            registry: settings.registry.clone(),
             versions: Vec::new(),
             subjects: BTreeMap::new(),
             highest_ids: BTreeMap::new(),
             refusals: RefCell::default(),
         };
-        let Some(object) = &checkpoint.schemas else {
+        let Some(object) = checkpoint.schemas.as_ref().filter(|_| settings.wants_schemas()) else {
             if settings.registry.is_some() {
                 backup.say("Warning: The backup has no schemas at that checkpoint.");
             }
@@ -186,21 +189,33 @@ impl SchemaPlan {
             let all: Schemas = backup.read_document(object).await?;
             let choice = Choice::new(&all, settings, targets)?;
             plan.highest_ids = all.highest_ids();
-            match &settings.registry {
-                _ if choice.subjects.is_empty() => Ok(()),
-                Some(registry) => {
-                    for (name, subject) in &choice.subjects {
-                        subject.judge(name, &mut judgement.borrow_mut());
-                    }
-                    plan.compare(backup, registry, choice).await
-                }
-                None => refuse!("If the registry has lost them, give its URL with --schema-registry."),
+            if choice.subjects.is_empty() {
+                return Ok(());
             }
+            let search = Search {
+                cluster: &settings.destination,
+                side: MirrorError::Destination,
+                setting: "--schema-registry",
+                second: backup.second,
+            };
+            let registry = match plan.registry.clone() {
+                Some(named) => named,
+                None => Box::pin(search.demand()).await?.client,
+            };
+            plan.registry = Some(registry.clone());
+            for (name, subject) in &choice.subjects {
+                subject.judge(name, &mut judgement.borrow_mut());
+            }
+            plan.compare(backup, &registry, choice).await
         };
         match planned.await {
             Ok(()) => {}
-            Err(error) if settings.registry.is_none() || settings.skips_damaged && error.is_loss() => {
+            Err(error) if settings.skips_damaged && error.is_loss() => {
                 backup.say(format!("Warning: The backup's schemas are left out. {error}"))
+            }
+            Err(error) if plan.registry.is_none() => {
+                let text = format!("The backup's schemas are left out. {error}");
+                judgement.borrow_mut().add(Kind::LeftOut, Part::Schemas, text);
             }
             Err(error) => refuse!("The schemas cannot be restored. {error}\n{WAY_OUT}"),
         }
@@ -286,8 +301,8 @@ impl SchemaPlan {
         }
     }
 
-    pub async fn apply(&self, settings: &Restoration, judgement: &RefCell<Judgement>) -> MirrorResult {
-        let Some(registry) = &settings.registry else {
+    pub async fn apply(&self, judgement: &RefCell<Judgement>) -> MirrorResult {
+        let Some(registry) = &self.registry else {
             return Ok(());
         };
         if !self.subjects.is_empty() {

@@ -122,31 +122,15 @@ async fn last_document(backup: &Backup) -> MirrorResult<Schemas> {
     Ok(Schemas::default())
 }
 
-async fn warn_of_unread_registry(backup: &Backup, settings: &Recording) {
-    if let Ok(Ok(found)) = timeout(backup.seconds(5), settings.source.metadata(None)).await
-        && found.topic("_schemas").is_ok()
-    {
-        backup.say(
-            "Warning: A schema registry is in use, but its schemas are left out. Give its URL with \
-             --schema-registry.",
-        );
-    }
-}
-
 impl SchemaReader {
-    /// Returns the encoded document, or `None` without a registry.
+    /// Returns the encoded document.
     pub async fn read(
         &mut self,
         backup: &Backup,
         settings: &Recording,
+        registry: &RegistryClient,
         catalog: &Catalog,
-    ) -> MirrorResult<Option<String>> {
-        let Some(registry) = &settings.registry else {
-            if !std::mem::replace(&mut self.has_begun, true) {
-                warn_of_unread_registry(backup, settings).await;
-            }
-            return Ok(None);
-        };
+    ) -> MirrorResult<String> {
         if !self.has_begun {
             self.document = match last_document(backup).await {
                 Err(error) if error.is_loss() => Schemas::default(),
@@ -206,7 +190,7 @@ impl SchemaReader {
         }
         self.notes = notes;
         let document = encode(&self.document)?;
-        check_size(document.len()).map(|()| Some(document))
+        check_size(document.len()).map(|()| document)
     }
 
     /// Fails if the registry has refused to show a subject when it was last asked.
