@@ -8,7 +8,7 @@ use crate::mirror_acls::{SECURED, change, commit, create_topics, wait_for_acls};
 use crate::support::node::Node;
 
 #[test]
-fn acls_come_back_only_on_request_and_only_for_what_is_restored() {
+fn grants_come_back_only_on_request_and_only_for_what_is_restored() {
     let (source, node, backup) = (Node::start(&SECURED), Node::start(&SECURED), Folder::new());
     create_topics(&source, "orders other");
     create_topics(&node, "own");
@@ -27,12 +27,12 @@ fn acls_come_back_only_on_request_and_only_for_what_is_restored() {
         &node,
         "restore --topics orders",
         0,
-        &["--acls restores them", "without it: orders."],
+        &["--acls restores them", "gets 1 ACL on TOPIC orders."],
     );
     backup.expect(&node, "restore --acls --dry-run", 0, &["gets 7 ACLs"]);
-    wait_for_acls(&node, "old@own");
+    wait_for_acls(&node, "old@own !eve@orders");
     backup.expect(&node, "restore --acls --topics other --rename other=copy", 0, &[]);
-    let first = "old@own app@copy !eve@copy !bob@copy";
+    let first = "old@own !eve@orders app@copy !eve@copy !bob@copy";
     wait_for_acls(&node, first);
     backup.expect(
         &node,
@@ -40,7 +40,7 @@ fn acls_come_back_only_on_request_and_only_for_what_is_restored() {
         0,
         &["something else: local."],
     );
-    let second = format!("{first} app@orders !eve@orders app@shop");
+    let second = format!("{first} app@orders app@shop");
     wait_for_acls(&node, &second);
     backup.expect(&node, "restore --acls", 0, &[]);
     wait_for_acls(
@@ -61,7 +61,26 @@ fn acls_come_back_only_on_request_and_only_for_what_is_restored() {
     damage(&backup, "User:eve");
     let line = "restore --topics other --rename other=last";
     backup.expect(&node, &format!("{line} --acls"), 1, &["is damaged"]);
-    backup.expect(&node, line, 0, &["is damaged"]);
+    backup.expect(&node, line, 1, &["is damaged", "--no-acls"]);
+    backup.expect(&node, &format!("{line} --no-acls"), 0, &[]);
+}
+
+#[test]
+fn topic_is_not_restored_more_open_than_it_was_unless_the_user_says_so() {
+    let (source, backup) = (Node::start(&SECURED), Folder::new());
+    create_topics(&source, "orders");
+    change(&source, "add", "topic", "app@orders");
+    backup.expect(&source, "backup run --once", 0, &[]);
+    let open = [SECURED[0], ("allow.everyone.if.no.acl.found", "true")];
+    for (settings, why, flag) in [
+        (&[][..], "has no authorizer", "--no-acls"),
+        (&open[..], "gives these topics an ACL: orders.", "--accept-loss"),
+    ] {
+        let node = Node::start(settings);
+        backup.expect(&node, "restore", 1, &[why, flag]);
+        assert!(!run(&node, "topics --list").contains("orders"));
+        backup.expect(&node, &format!("restore {flag}"), 0, &["Restored 1 topic"]);
+    }
 }
 
 #[test]
@@ -79,7 +98,12 @@ fn restore_keeps_its_rights_on_the_cluster() {
         &["ALLOW ALL to User:ops", "shut out this user"],
     );
     change(&node, "add", "topic", "ANONYMOUS@orders");
-    backup.expect(&node, "restore --acls", 0, &[]);
+    backup.expect(
+        &node,
+        "restore --acls",
+        1,
+        &["on the cluster are left out", "Restored 1 topic"],
+    );
     wait_for_acls(&node, "app@orders ANONYMOUS@orders");
     backup.expect(&Node::start(&[]), "restore --acls", 1, &["has no authorizer"]);
 }
@@ -94,7 +118,7 @@ fn backup_without_acls_says_why() {
     for (source, code, why) in [(&plain, 0, "had no authorizer"), (&closed, 1, "lacked Describe")] {
         let backup = Folder::new();
         create_topics(source, "orders");
-        backup.expect(source, "backup run --once", 0, &[]);
+        backup.expect(source, "backup run --once --groups shop", 0, &[]);
         backup.expect(
             &plain,
             "restore --acls --dry-run --rename orders=old",
@@ -125,7 +149,7 @@ fn backup_of_one_topic_opens_no_other() {
         1,
         &["not finished: old"],
     );
-    backup.expect(&node, "restore --rename orders=bare", 0, &["without it: bare."]);
+    backup.expect(&node, "restore --rename orders=bare", 1, &["not finished: bare"]);
 }
 
 #[test]
@@ -136,7 +160,12 @@ fn backup_keeps_the_acls_that_it_may_no_longer_read() {
     change(&source, "add", "topic", "!eve@other");
     backup.expect(&source, "backup run --once", 0, &[]);
     change(&source, "add", "operation ClusterAction --cluster", "ANONYMOUS@");
-    backup.expect(&source, "backup run --once", 1, &["reading the ACLs"]);
+    backup.expect(
+        &source,
+        "backup run --once --groups shop",
+        1,
+        &["reading the ACLs"],
+    );
     backup.expect(&node, "restore --acls", 0, &["may be older than the checkpoint"]);
     wait_for_acls(&node, "!eve@other");
 }

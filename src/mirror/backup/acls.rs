@@ -16,7 +16,7 @@ use crate::clusters::cluster_id;
 use crate::completeness::{Judgement, Kind, OnLoss, Part};
 use crate::error::{At, refuse};
 use crate::reading::trust::Trust;
-use crate::restore::{Restoration, Target};
+use crate::restore::{Restoration, RestoredAcls, Target};
 use crate::{MirrorResult, Selection};
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::admin::acls::ALL_ACLS;
@@ -149,30 +149,57 @@ fn known_entries(acls: &[Acl], judgement: &mut Judgement) -> rules::Acls {
     acls.iter().filter_map(Acl::entry).collect()
 }
 
-/// Says what a restore without `--acls` leaves out.
-fn tell_of_left_out(backup: &Backup, document: MirrorResult<Acls>, targets: &[Target]) {
-    let acls = match document {
-        Ok(it) if it.acls.is_empty() => return,
-        Ok(it) => it.acls,
-        Err(error) => {
-            return backup.say(format!(
-                "Warning: The ACLs, which are left out anyway, cannot be read. {error}"
-            ));
-        }
-    };
-    backup.say("The backup's ACLs are left out, because they may have been revoked. --acls restores them.");
-    let denials = Vec::from_iter(acls.iter().filter_map(Acl::entry).filter(|acl| !allows(acl)));
-    let originals = rules::topics_named(targets.iter().map(|it| &it.manifest.topic));
-    let denied = rules::topics_under(&denials, &originals);
-    let mut names = with_unknown_denial(&acls, targets);
-    let targets = targets.iter().filter(|it| denied.contains(&it.manifest.topic));
-    names.extend(targets.map(|it| it.name.clone()));
-    if let Some(text) = naming(
-        "Warning: These topics had a DENY, so check who may use them without it",
-        names,
-    ) {
-        backup.say(text);
+/// Fails unless the user has said that the topics may be more open than they were.
+fn allow_opening(settings: &Restoration, judgement: &RefCell<Judgement>, why: &str) -> MirrorResult {
+    let text = format!("{why} So the topics may be more open than they were.");
+    if settings.on_loss == OnLoss::Fail || settings.acls == RestoredAcls::All {
+        refuse!("{text} To restore them even so, add --no-acls or --accept-loss, without --acls.");
     }
+    judgement.borrow_mut().add(Kind::LeftOut, Part::Acls, text);
+    Ok(())
+}
+
+/// Returns the backup's ACLs and the cluster's, or else why none can be restored.
+async fn read_both(
+    backup: &Backup,
+    checkpoint: &Checkpoint,
+    cluster: &Cluster,
+) -> MirrorResult<Result<(Acls, rules::Acls), String>> {
+    let Some(object) = &checkpoint.acls else {
+        let why = "The backup has no ACLs at that checkpoint. Its user may have lacked Describe on the \
+                   cluster, or a broker did not answer.";
+        return Ok(Err(why.to_owned()));
+    };
+    let document: Acls = match backup.read_document(object).await {
+        Err(error) if error.is_loss() => return Ok(Err(format!("The ACLs cannot be read. {error}"))),
+        document => document?,
+    };
+    if document.unavailable.is_some() {
+        return Ok(Ok((document, rules::Acls::new())));
+    }
+    Ok(match cluster.describe_acls(ALL_ACLS).await {
+        Err(error) if error.code() == ErrorCode::SecurityDisabled => Err(
+            "This cluster has no authorizer, unlike the backup's. authorizer.class.name sets one.".to_owned(),
+        ),
+        here => Ok((document, here.at_destination()?)),
+    })
+}
+
+/// The targets that had ACLs, and to which none of `present` applies.
+fn bare_topics<'a>(
+    acls: &rules::Acls,
+    present: impl Iterator<Item = &'a AccessControlEntry>,
+    targets: &[Target],
+) -> BTreeSet<String> {
+    let had = rules::topics_under(
+        acls,
+        &rules::topics_named(targets.iter().map(|it| &it.manifest.topic)),
+    );
+    let has = rules::topics_under(present, &rules::topics_named(targets.iter().map(|it| &it.name)));
+    let bare = targets
+        .iter()
+        .filter(|it| it.is_copying() && had.contains(&it.manifest.topic) && !has.contains(&it.name));
+    bare.map(|it| it.name.clone()).collect()
 }
 
 fn with_unknown_denial(acls: &[Acl], targets: &[Target]) -> BTreeSet<String> {
@@ -243,42 +270,39 @@ impl AclPlan {
         targets: &[Target],
         judgement: &RefCell<Judgement>,
     ) -> MirrorResult<Self> {
-        let document = match &checkpoint.acls {
-            Some(object) => backup.read_document::<Acls>(object).await,
-            None if settings.has_acls => refuse!(
-                "The backup has no ACLs at that checkpoint. Its user may have lacked Describe on the \
-                 cluster, or a broker did not answer. Leave out --acls."
-            ),
-            None => return Ok(Self::default()),
-        };
-        if !settings.has_acls {
-            tell_of_left_out(backup, document, targets);
+        let wants_grants = settings.acls == RestoredAcls::All;
+        // The ACLs of a topic that an earlier run has opened are its owner's to change.
+        if settings.acls == RestoredAcls::None || !(wants_grants || targets.iter().any(Target::is_copying)) {
             return Ok(Self::default());
         }
+        let (document, here) = match read_both(backup, checkpoint, &settings.destination).await? {
+            Ok(both) => both,
+            Err(why) => return allow_opening(settings, judgement, &why).map(|()| Self::default()),
+        };
         let Acls {
             unavailable,
             has_all_topics,
             mut acls,
-        } = document.or_else(|error| refuse!("{error}\nOnly a restore with --acls needs that object."))?;
+        } = document;
         if acls.is_empty() {
-            let why = unavailable.unwrap_or_default();
-            backup.say(format!("Warning: The backup has no ACLs. {why:.200}").trim_end());
+            if wants_grants {
+                let why = unavailable.unwrap_or_default();
+                backup.say(format!("Warning: The backup has no ACLs. {why:.200}").trim_end());
+            }
             return Ok(Self::default());
         }
-        let here = match settings.destination.describe_acls(ALL_ACLS).await {
-            Err(error) if error.code() == ErrorCode::SecurityDisabled => {
-                refuse!(
-                    "The cluster has no authorizer. Set authorizer.class.name there, or leave out --acls."
-                )
-            }
-            here => here.at_destination()?,
-        };
+        let all = rules::Acls::from_iter(acls.iter().filter_map(Acl::entry));
+        if !wants_grants {
+            backup.say("The backup's ALLOW ACLs are left out, because they may have been revoked. --acls restores them.");
+            acls.retain(|it| it.permission_type != permission_type_name(codes::ALLOW));
+        }
         let catalog: Catalog = backup.read_document(&checkpoint.catalog).await?;
         if catalog.lacks.newer_acls.is_some() {
             backup.say("Warning: The ACLs may be older than the checkpoint, so some may have been revoked before it.");
         }
         // Somebody who names the only topic of a backup has not asked for the ACLs of the whole cluster.
-        let is_whole = has_all_topics
+        let is_whole = wants_grants
+            && has_all_topics
             && catalog
                 .topics
                 .keys()
@@ -298,8 +322,15 @@ impl AclPlan {
             backup.say("Only the ACLs of these topics and their groups are restored, and none of transactional ids or the cluster.");
             plan.spare_local_groups(backup, &catalog, settings).await?;
         }
-        plan.guard_own_access(backup, &settings.destination, &here, targets)
-            .await?;
+        let is_open = may_allow_everyone(&settings.destination).await;
+        plan.guard_own_access(backup, is_open, &here, targets, &mut judgement.borrow_mut())?;
+        if let Some(why) = naming(
+            "The cluster may have allow.everyone.if.no.acl.found=true, and only --acls gives these topics an ACL",
+            bare_topics(&all, here.iter().chain(&plan.acls), targets),
+        ) && is_open
+        {
+            allow_opening(settings, judgement, &why)?;
+        }
         backup.say(match plan.acls.len() {
             0 => "The cluster gets no new ACL.".to_owned(),
             count => format!(
@@ -347,21 +378,23 @@ impl AclPlan {
 
     /// No request tells a client who it is, so any DENY may hit the restore. It can be undone by whoever may
     /// alter the cluster, and so only that right is never put at risk. No topic may be more open than it was.
-    async fn guard_own_access(
+    fn guard_own_access(
         &mut self,
         backup: &Backup,
-        cluster: &Cluster,
+        is_open: bool,
         here: &rules::Acls,
         targets: &[Target],
+        judgement: &mut Judgement,
     ) -> MirrorResult {
-        let is_open = may_allow_everyone(cluster).await;
         let is_first = is_open && !here.iter().any(|acl| acl.resource_type == CLUSTER);
         if self
             .acls
             .iter()
             .any(|acl| acl.resource_type == CLUSTER && (is_first || !allows(acl)))
         {
-            backup.say("Warning: The ACLs on the cluster are left out, because they could shut out its nodes and the restore. Create them yourself:");
+            let text = "The ACLs on the cluster are left out, because they could shut out its nodes and the restore.";
+            judgement.add(Kind::LeftOut, Part::Acls, text);
+            backup.say("Create these ACLs on the cluster yourself:");
             for acl in self
                 .acls
                 .iter()
@@ -390,7 +423,7 @@ impl AclPlan {
         {
             backup.say(
                 "If the new ACLs shut out this user, run the restore again as one of super.users, or fix \
-                 them and leave out --acls.",
+                 them and use --no-acls.",
             );
         }
         Ok(())

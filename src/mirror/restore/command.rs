@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Command;
 
-use super::Restoration;
+use super::{Restoration, RestoredAcls};
 use crate::backup::command::{
     cluster_flags, connect, loss_flag, on_loss, open, selection, store_flags, time_of,
 };
@@ -47,8 +47,13 @@ fn flags(command: Command) -> Command {
         switch("no-groups", "Restores no committed offsets."),
         switch(
             "acls",
-            "Also restores ACLs, although they may have been revoked since.",
+            "Restores all ACLs, although they may have been revoked since. The default is only the DENYs.",
         ),
+        switch(
+            "no-acls",
+            "Restores no ACLs, although the topics may then be more open than they were.",
+        )
+        .conflicts_with("acls"),
         switch(
             "apply-retention",
             "Puts retention back even where it deletes restored records.",
@@ -94,7 +99,11 @@ async fn run(call: &Call) -> ToolResult {
         replication_factor: flags.number("replication-factor")?,
         configs: pairs(call, "config")?,
         has_groups: !flags.has("no-groups"),
-        has_acls: flags.has("acls"),
+        acls: match (flags.has("acls"), flags.has("no-acls")) {
+            (true, _) => RestoredAcls::All,
+            (_, true) => RestoredAcls::None,
+            _ => RestoredAcls::Denials,
+        },
         applies_retention: flags.has("apply-retention"),
         skips_damaged: flags.has("skip-damaged"),
         takes_partial_copies: flags.has("partial-copy"),

@@ -61,7 +61,7 @@ pub struct Restoration {
     /// These replace the backup's.
     pub configs: BTreeMap<String, String>,
     pub has_groups: bool,
-    pub has_acls: bool,
+    pub acls: RestoredAcls,
     pub applies_retention: bool,
     pub skips_damaged: bool,
     pub takes_partial_copies: bool,
@@ -118,7 +118,7 @@ impl Target {
             .zip(self.manifest.partitions.iter().map(|it| it.end))
     }
 
-    fn is_copying(&self) -> bool {
+    pub fn is_copying(&self) -> bool {
         self.entry.phase == RestorePhase::Copying
     }
 }

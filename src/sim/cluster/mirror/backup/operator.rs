@@ -14,7 +14,7 @@ use crate::isolation::{note, now_ms};
 use kavka_cluster_client::Cluster;
 use kavka_io::sim_network::HostId;
 use kavka_mirror::backup::Backup;
-use kavka_mirror::restore::Restoration;
+use kavka_mirror::restore::{Restoration, RestoredAcls};
 use kavka_mirror::{MirrorError, MirrorResult, OnLoss};
 use kavka_remote::store::StoreError;
 
@@ -156,7 +156,8 @@ impl Sites {
                 replication_factor,
                 configs: [("unclean.leader.election.enable".to_owned(), is_unclean)].into(),
                 has_groups: true,
-                has_acls: false,
+                // The only DENYs are faults, which shut out the programs of the backup.
+                acls: RestoredAcls::None,
                 applies_retention: false,
                 skips_damaged: skipped.is_some(),
                 takes_partial_copies: false,
