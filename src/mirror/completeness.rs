@@ -43,7 +43,7 @@ pub(crate) enum Kind {
     DeletedAtSource,
     /// The destination refuses a config, so the copy has a value that deletes nothing.
     Replaced,
-    /// The source's lists leave out what the user may not describe, so there may be more.
+    /// A registry's list may leave out subjects, and no request can tell whether it does.
     MayBeHidden,
 }
 

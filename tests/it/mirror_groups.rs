@@ -165,10 +165,21 @@ fn wide_odd_and_hidden_groups_hold_up_no_other() {
     change(&old, "add", "group", "admin@secret");
     change(&old, "add", "cluster", "admin@");
     let (mut mirror, hidden) = (MirrorFile::new(&old, &new, "acls=none"), "groups may be hidden");
-    mirror.expect("check", 0, &[hidden]);
+    mirror.expect("check", 1, &[hidden]);
     mirror.start("run");
     mirror.wait_for(hidden);
-    Folder::new().expect(&old, "backup run --once", 0, &[hidden]);
+    let second = Folder::new();
+    second.expect(&old, "backup run --once", 1, &[hidden, "--accept-loss"]);
+    second.expect(None, "backup verify", 1, &[hidden]);
+    let line = "restore --dry-run --rename orders=copy";
+    second.expect(&new, &format!("{line} --no-acls"), 1, &[hidden]);
+    second.expect(
+        &new,
+        &format!("{line} --no-groups"),
+        1,
+        &["The backup has no ACLs"],
+    );
+    second.expect(&old, "backup run --once --groups wide", 0, &[]);
     await_offset(&new, "wordy", 0);
     let operator = Operator::at(&new);
     operator.sees("mirror_incomplete", "the group ");
@@ -197,15 +208,26 @@ fn wide_odd_and_hidden_groups_hold_up_no_other() {
 }
 
 #[test]
-fn planned_promotion_warns_that_groups_may_be_hidden() {
+fn planned_promotion_fails_if_groups_may_be_hidden_unless_the_file_names_them() {
     let (old, new) = (Node::start(&OPEN_UNLESS_DENIED), Node::start(&[]));
     create_topics(&old, "orders");
     produce(&old, "orders", "a").unwrap();
+    commit(&old, "billing", 1);
+    change(&old, "add", "group", "admin@secret");
     change(&old, "add", "cluster", "admin@");
     let mut mirror = MirrorFile::new(&old, &new, "acls=none");
     mirror.start("run");
     wait_for(&new, "get-offsets --topic orders", "orders:0:1");
-    mirror.expect("promote --topics orders", 0, &["groups may be hidden"]);
+    mirror.expect(
+        "promote --topics orders",
+        1,
+        &["groups may be hidden", "--accept-loss"],
+    );
+    let with = |groups| MirrorFile::new(&old, &new, &format!("acls=none\ngroups={groups}"));
+    with("bill.*").expect("check", 1, &["groups may be hidden"]);
+    with("billing,secret").expect("check", 1, &["are not copied: secret."]);
+    with("billing").expect("promote --topics orders", 0, &[]);
+    assert_eq!(offsets(&new, "billing"), [1]);
 }
 
 #[test]

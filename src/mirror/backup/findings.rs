@@ -9,6 +9,8 @@ use kavka_shell::time::iso;
 pub(crate) struct Wanted<'a> {
     pub topics: &'a dyn Fn(&str) -> bool,
     pub groups: Option<&'a dyn Fn(&str) -> bool>,
+    /// True if the user has named all groups, and the checkpoint has each of them.
+    pub knows_groups: bool,
     pub has_schemas: bool,
 }
 
@@ -16,6 +18,7 @@ impl Wanted<'_> {
     pub const ALL: Wanted<'static> = Wanted {
         topics: &|_| true,
         groups: Some(&|_| true),
+        knows_groups: false,
         has_schemas: true,
     };
 }
@@ -63,10 +66,10 @@ impl Judgement {
             (Kind::DeletedAtSource, Part::Records, &lacks.records, true),
             (Kind::Unseen, Part::Groups, &lacks.groups, lacks_group),
             (
-                Kind::MayBeHidden,
+                Kind::Unseen,
                 Part::Groups,
                 &lacks.hidden_groups,
-                wanted.groups.is_some(),
+                wanted.groups.is_some() && !wanted.knows_groups,
             ),
             (Kind::Unseen, Part::Schemas, &lacks.schemas, wanted.has_schemas),
             (Kind::Lag, Part::Schemas, &lacks.newer_schemas, true),
@@ -224,6 +227,7 @@ mod findings_test {
             losses(&Wanted {
                 topics: &|name| name == "b",
                 groups: Some(&|id| id == "h"),
+                knows_groups: false,
                 has_schemas: true
             }),
             0

@@ -207,9 +207,10 @@ impl Copier<'_> {
         self.store_caught_up(&memory.caught_up).await?;
         if memory.next_rights_check <= Instant::now() {
             memory.next_rights_check = Instant::now() + mirror.seconds(HIDDEN_GROUPS_SECONDS);
-            memory.hidden = positions::hidden_groups(&mirror.brief(&mirror.source))
-                .await
-                .at_source()?;
+            memory.hidden =
+                positions::hidden_groups(&mirror.brief(&mirror.source), &mirror.settings.selection)
+                    .await
+                    .at_source()?;
         }
         let is_outdated = match &mut memory.pending {
             Some(pending) => self.lower_barrier(pending, &memory.caught_up).await?,

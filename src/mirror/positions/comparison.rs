@@ -22,7 +22,9 @@ const NEW_GROUP_SECONDS: u32 = 15;
 impl Mirror {
     /// Names the groups that get no positions because they are not chosen, or cannot be seen.
     pub(crate) async fn judge_uncopied_groups(&self, topics: &TopicIds) -> MirrorResult<Judgement> {
-        let mut judgement = hidden_groups(&self.source).await.at_source()?;
+        let mut judgement = hidden_groups(&self.source, &self.settings.selection)
+            .await
+            .at_source()?;
         if let Some(text) = self.unchosen_groups(topics).await? {
             judgement.add(Kind::Excluded, Part::Groups, text);
         }

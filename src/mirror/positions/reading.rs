@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Group, GroupHere, GroupPositions, Positions, TopicIds, offset_in, stored_at};
+use crate::acls::guards::naming;
 use crate::check::some_of;
 use crate::completeness::{Judgement, Kind, Part};
 use crate::error::At;
@@ -151,7 +152,8 @@ pub(crate) async fn ages_at<'t>(
 }
 
 /// Without Describe on the cluster, a list of groups silently lacks those that the user may not describe.
-pub(crate) async fn hidden_groups(cluster: &Cluster) -> ClusterResult<Judgement> {
+/// That is a loss, unless the user has named all groups and may describe each.
+pub(crate) async fn hidden_groups(cluster: &Cluster, selection: &Selection) -> ClusterResult<Judgement> {
     let request = |_| DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
     let sees_all = match Box::pin(cluster.call(Route::Any, request, Ok)).await {
         Ok(it) if it.error_code == 0 && it.cluster_authorized_operations >= 0 => {
@@ -172,10 +174,27 @@ pub(crate) async fn hidden_groups(cluster: &Cluster) -> ClusterResult<Judgement>
         }
     };
     let mut judgement = Judgement::default();
-    if !sees_all {
-        let text = "Some groups may be hidden from this user, and their committed offsets are then not \
-                    copied. With Describe on the source's cluster, it would learn of all groups.";
-        judgement.add(Kind::MayBeHidden, Part::Groups, text);
+    let text = match selection.named_groups() {
+        _ if sees_all => None,
+        None => Some(
+            "Some groups may be hidden from this user, and their committed offsets are then not copied. Give it \
+             Describe on the source's cluster, or choose the groups by their exact names."
+                .to_owned(),
+        ),
+        Some(names) => {
+            let mut hidden = BTreeSet::new();
+            for (id, offsets) in Box::pin(cluster.offsets_of_groups(&names)).await {
+                match offsets {
+                    Err(error) if error.code() == ErrorCode::GroupAuthorizationFailed => _ = hidden.insert(id),
+                    Err(error) if error.code().is_retriable() => return Err(error),
+                    _ => {}
+                }
+            }
+            naming("This user may not describe these groups, so their committed offsets are not copied", hidden)
+        }
+    };
+    if let Some(text) = text {
+        judgement.add(Kind::Unseen, Part::Groups, text);
     }
     Ok(judgement)
 }

@@ -191,9 +191,14 @@ impl Restore<'_> {
     ) {
         let (settings, mut judgement) = (self.settings, self.judgement.borrow_mut());
         let has_group: &dyn Fn(&str) -> bool = &|id| settings.selection.has_group(id);
+        let is_restored = |id: &String| targets.iter().any(|it| it.manifest.groups.contains_key(id));
         let wanted = Wanted {
             topics: &|name| settings.selection.matches_topic(name),
             groups: settings.has_groups.then_some(has_group),
+            knows_groups: settings
+                .selection
+                .named_groups()
+                .is_some_and(|ids| ids.iter().all(is_restored)),
             // Where there are schemas, their plan judges just the subjects that these topics need.
             has_schemas: settings.wants_schemas() && checkpoint.schemas.is_none(),
         };

@@ -209,9 +209,12 @@ impl Recorder<'_> {
         Ok(())
     }
 
-    /// Returns true if groups may be hidden now. The note on that stays until a reading has seen all groups.
+    /// Returns true if groups may be hidden now. That finding stays until a reading has seen all groups.
     async fn look_for_hidden_groups(&self) -> MirrorResult<bool> {
-        let notes = hidden_groups(&self.brief).await.at_source()?.notes();
+        let notes = hidden_groups(&self.brief, &self.settings.selection)
+            .await
+            .at_source()?
+            .losses();
         if !notes.is_empty() && self.hidden_groups.replace(notes.clone()) != notes {
             notes
                 .iter()

@@ -184,6 +184,9 @@ impl Recorder<'_> {
         for (name, reason) in self.unseen_topics() {
             judgement.topic(&name, &TopicFate::LeftOut(reason), Stage::Final);
         }
+        for text in &*self.hidden_groups.borrow() {
+            judgement.add(Kind::Unseen, Part::Groups, text);
+        }
         for (job, part) in [
             (READING_GROUPS, Part::Groups),
             (READING_SCHEMAS, Part::Schemas),
