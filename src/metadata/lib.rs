@@ -14,6 +14,9 @@
 //! | what a broker without new metadata learns from other brokers | `hearsay/` |
 //!
 //! Images share their unchanged parts, so the cost of a new image depends on the size of the change.
+//!
+//! The *notes* are facts that kavka keeps in the metadata log, and for which Kafka has no record. A broker's
+//! *summary* has the defaults of topics that its file sets.
 
 pub mod acls;
 pub mod batch_loader;

@@ -1,10 +1,10 @@
-//! The *notes*: facts that kavka keeps in the metadata log, and for which Kafka has no record. Pure.
+//! Reads and writes the notes, and the summaries of the brokers' files among them. Pure.
 //!
-//! They are the configs of the broker -1. No node has that id, and no request may name it. So Apache Kafka and
-//! older versions of kavka keep the notes, but neither apply nor show them.
+//! The notes are the configs of the broker -1. No node has that id, and no request may name it. So Apache
+//! Kafka and older versions of kavka keep the notes, but neither apply nor show them.
 //!
-//! A broker's *summary* has the defaults of topics that its file sets, as in `a=1;b=2`. Each heartbeat carries
-//! it, and the controller notes it, because no node can read the file of another.
+//! Each heartbeat carries its broker's summary, as in `a=1;b=2`, and the controller notes it, because no node
+//! can read the file of another.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
