@@ -140,7 +140,7 @@ fn clean_shutdown_of_this_very_registration_frees_the_id_unless_the_shortcuts_ar
 
 #[test]
 fn fenced_broker_may_replace_its_own_registration_and_then_leaves_the_elr() {
-    let mut fixture = cluster(&[]);
+    let mut fixture = cluster(&[("min.insync.replicas", "1")]);
     for id in [3, 2, 1] {
         fixture.fence(id);
     }

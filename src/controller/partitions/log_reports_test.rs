@@ -12,7 +12,7 @@ use kavka_metadata::{ConfigResource, LeaderRecoveryState};
 fn cluster(has_elr: bool, configs: &[(&str, &str)]) -> Fixture {
     let mut features = vec![feature_level("metadata.version", 33)];
     features.extend(has_elr.then(|| feature_level("eligible.leader.replicas.version", 1)));
-    let mut fixture = Fixture::with_features(&[], features);
+    let mut fixture = Fixture::with_features(&[("min.insync.replicas", "1")], features);
     (1..=3).for_each(|id| fixture.start_kavka_broker(id));
     let topic = configs
         .iter()
