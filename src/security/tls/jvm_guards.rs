@@ -284,9 +284,9 @@ impl JvmGuards {
                 return Err(fips.refused("kavka does not meet FIPS 140"));
             }
         }
-        if security(FIRST_PROVIDER)?.is_some_and(|class| class.to_uppercase().contains("FIPS")) {
+        if let Some(class) = security(FIRST_PROVIDER)?.filter(|class| class.to_uppercase().contains("FIPS")) {
             return Err(ConfigError::rule(format!(
-                "{FIRST_PROVIDER} names a provider for FIPS 140, which kavka does not meet"
+                "{FIRST_PROVIDER}={class} is a provider for FIPS 140, which kavka does not meet"
             )));
         }
         check_key_limits(&security(KEY_LIMITS)?.unwrap_or_default())?;
