@@ -91,9 +91,10 @@ def list_and_remove(it: Comparison) -> None:
         f"@B --consumer --topic acl-a --group acl-g --allow-principal {BOB}",
     ]:
         it.same(f"acls --remove --force {flags}", before=both, then=OURS)
-    for run, is_kept in [(it.java, False), (it.link, True)]:
+    line = "acls @B --remove --force --topic acl-a --operation Write"
+    for is_java, is_kept in [(True, False), (False, True)]:
         it.prepare(*both)
-        outcome = run("acls @B --remove --force --topic acl-a --operation Write")
+        outcome = it.java(line) if is_java else it.link(line)
         it.cluster.wait_for_metadata()
         assert (outcome.code, outcome.stdout) == (0, b""), outcome
         assert (read in it.json(OURS)["acls"]) == is_kept

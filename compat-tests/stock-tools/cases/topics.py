@@ -168,9 +168,10 @@ def deleting(it: Comparison) -> None:
     create = [f"topics @B --create --topic tp-new{name}" for name in (".x", "-x", "-xy")]
     for pattern in ("tp-new[.-]x", "tp-new-x,tp-none", r"'tp-new\.x'"):
         change(it, f"topics @B --delete --topic {pattern}", *create)
-    for run, left in [(it.java, ["tp-new-xy"]), (it.link, ["tp-new-x", "tp-new-xy"])]:
+    line = "topics @B --delete --topic tp-new.x"
+    for is_java, left in [(True, ["tp-new-xy"]), (False, ["tp-new-x", "tp-new-xy"])]:
         it.prepare(DELETE_NEW, *create)
-        outcome = run("topics @B --delete --topic tp-new.x")
+        outcome = it.java(line) if is_java else it.link(line)
         it.cluster.wait_for_metadata()
         assert (outcome.code, outcome.stdout) == (0, b""), outcome
         assert it.link("topics @B --list --topic tp-new.*").text.split() == left
