@@ -130,7 +130,7 @@ impl Output {
 
     /// For input that is not used, or that does something else than it seems to. The exit code stays.
     pub fn warn(&self, text: &str) {
-        self.note(&format!("Warning: {}", text.replace('\n', "\\n")));
+        self.note(&format!("Warning: {}", escapes::with_escapes(text, &['\t'])));
     }
 
     /// For input that a change would pass over, so that it would not be the change that was meant. A command
