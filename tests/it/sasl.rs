@@ -374,7 +374,8 @@ fn deletion_ends_the_connections_of_its_credential_and_the_last_one_takes_the_to
         assert_eq!(tool::run(node.address(), &line).code, 0);
     };
     let is_served = |client: &mut Client| client.try_call(12, &MetadataRequest::default()).is_some();
-    alter("--add-config SCRAM-SHA-256=[password=old],SCRAM-SHA-512=[password=old]");
+    alter("--add-config SCRAM-SHA-256=[password=old]");
+    alter("--add-config SCRAM-SHA-512=[password=old]");
     let mut by_plain = connect("PLAIN", &login).unwrap();
     let [mut first, mut silent, mut second] =
         [OTHER, OTHER, SCRAM].map(|it| connect(it, &login_line("old")).unwrap());
