@@ -15,15 +15,15 @@ use kavka::protocol::messages::ApiVersionsRequest;
 use super::support::client::{Client, encode_request};
 use super::support::node::{Node, wait_until};
 use super::support::process::{
-    descriptors, is_alone_with_files, may_open_files, resident_kib, soft_limit_of_descriptors, threads,
+    anonymous_kib, descriptors, is_alone_with_files, may_open_files, soft_limit_of_descriptors, threads,
 };
 use super::support::topic::{self, batch, fetch_request, produce};
 
 const CONNECTIONS: usize = 10_000;
 /// Where the generator connects; set in its own process only.
 const TARGET: &str = "KAVKA_IT_CONNECTIONS_TO";
-/// A debug build took 18 MiB without connections, and 60 MiB with them: 4 KiB for each.
-const RESIDENT_MAX_KIB: u64 = 150 * 1024;
+/// A debug build takes 8 MiB without connections, and 7 KiB for each. The program's own pages do not count.
+const RESIDENT_MAX_KIB: u64 = 100 * 1024;
 
 /// The generator: run by the test below, in a process of its own, until its input ends.
 #[test]
@@ -121,7 +121,7 @@ fn ten_thousand_idle_and_half_open_connections_cost_little_and_hold_nobody_up() 
         });
         let times = round_trips(&mut client);
         let (median, worst) = (times[times.len() / 2], times[times.len() - 1]);
-        let resident = resident_kib(process);
+        let resident = anonymous_kib(process);
         println!("round {round}: median {median:?}, worst {worst:?}, {resident} KiB resident");
         assert!(median < Duration::from_millis(50), "{median:?}");
         assert!(worst < Duration::from_secs(2), "{worst:?}");
