@@ -2,7 +2,8 @@
 //!
 //! A record stays in that state for as long as its letter may still be written, also while the topic is
 //! missing or not set up for dead letters. Apache Kafka archives it without a letter then. A letter is given
-//! up only if the group no longer names a topic. After a failure or a fail-over a letter may be written twice.
+//! up only if the group no longer names a topic. After a failure or a fail-over a letter may be written
+//! twice.
 //!
 //! A letter may carry a copy of the original record's key and value.
 

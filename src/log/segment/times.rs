@@ -84,7 +84,7 @@ impl LogSegment {
         }
     }
 
-    /// True if the last batch `is_misdated`. Earlier ones do not matter, since a right timestamp follows them.
+    /// True if the last batch `is_misdated`. An earlier one is covered by the right timestamp after it.
     pub(crate) fn ends_misdated(&self, limit_ms: i64) -> io::Result<bool> {
         let (size, known) = (self.size(), self.state.lock().last_batch_timestamp);
         if let Some((_, timestamp)) = known.filter(|(read_at, _)| *read_at == size) {

@@ -105,7 +105,7 @@ impl UnifiedLog {
         let aborted = segment.txn_index.all().map_err(failed)?;
         let aborted = aborted.iter().filter(|txn| txn.last_offset >= start);
         let position = first.map_or(segment.size(), |batch| batch.position);
-        // The planner notices a misdated largest timestamp itself, but not misdated records after a right one.
+        // The planner notices a misdated largest timestamp, but not misdated records after a right one.
         let retention_ms = self.setting(|config| config.retention_ms);
         let largest_timestamp_ms = match segment.largest_timestamp().map_err(failed)? {
             largest if crate::is_misdated(largest, retention_ms) => largest,

@@ -2,6 +2,9 @@
 //!
 //! A `record_offset` is not a consumer's offset, but the place of a record in `__consumer_offsets`. A
 //! `TimelineMap` notes it with each change, so that it can undo the change until that record is replicated.
+//!
+//! A *start* is the offset 0 that the shard commits for a group on a new partition. It is *owed* until its
+//! record is replicated, and *provisional* if the group has committed nothing itself.
 
 mod commit;
 mod delete;
@@ -88,7 +91,7 @@ pub struct OffsetAndMetadata {
     pub expire_timestamp_ms: Option<i64>,
     /// Nil in records from before topic ids.
     pub topic_id: Uuid,
-    /// How many partitions of the topic the group knew, or 0. A commit notes that in one record of each topic.
+    /// How many partitions of the topic the group knew, or 0. A commit notes it once for each topic.
     pub partition_count: i32,
     /// See `new_partitions`.
     pub is_provisional: bool,

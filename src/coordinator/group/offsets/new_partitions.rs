@@ -1,14 +1,14 @@
 //! Lets a group that reads a whole topic start each new partition of it at the first record. Pure.
 //!
 //! A consumer notices a new partition minutes late, and without a committed offset it begins at the end. So
-//! the shard commits a *start*, the offset 0, for each partition that is new to the group. A start is *owed*
-//! until its record is replicated, and OffsetFetch shows it meanwhile. It never replaces a commit.
+//! the shard commits a start for each partition that is new to the group. OffsetFetch shows it while it is
+//! owed. It never replaces a commit.
 //!
 //! No metadata says when a topic has grown, so a shard that has just loaded needs other evidence of the
 //! partitions that a group knew. Each commit notes their number, and for a group without such a note the
 //! stored assignment shows it.
 //!
-//! A group that has committed nothing may mean to begin at the end each time. Its starts are *provisional*:
+//! A group that has committed nothing may mean to begin at the end each time. Its starts are provisional:
 //! they expire once its members have had the time to use them, unless it has begun to commit.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -84,7 +84,7 @@ impl<'a> OffsetRecordReader<'a> {
         Some(*field)
     }
 
-    /// Reads the topic id and the partition count, which must be the only tagged fields. Either may be missing.
+    /// Reads the topic id and the partition count, if they are there. No other tagged field may be.
     fn tagged_fields(&mut self) -> Option<(Uuid, i32)> {
         let [field_count] = self.array()?;
         let topic_id = self.tagged(&TOPIC_ID_TAG_AND_SIZE).map(Uuid::from_bytes);
