@@ -210,7 +210,7 @@ fn guard_that_cannot_hold_stops_the_start_with_its_name() {
         assert!(message.contains(name) && message.contains(value), "{message}");
         assert_eq!(
             message.contains("EXTRA_ARGS"),
-            ![TLS, CERT_PATH, KEY_LIMITS].contains(&name),
+            ![TLS, CERT_PATH, KEY_LIMITS, "security.provider.1"].contains(&name),
             "{message}"
         );
     }
