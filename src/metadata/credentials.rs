@@ -131,7 +131,7 @@ pub fn revokes(delta: &MetadataDelta, image: &MetadataImage, credential: &Creden
                     .deleted_passwords
                     .contains(&(*mechanism as i8, user.clone()))
         }
-        // A session lasts until the expiry that its token had at the login, so an earlier one needs a new login.
+        // A session lasts until the expiry that its token had at the login, so an earlier one must end it.
         CredentialId::Token { id } => {
             let expiry_in = |image: &MetadataImage| {
                 let token = image.delegation_tokens.by_token_id.get(id.as_str());
