@@ -612,10 +612,16 @@ fn restore_does_not_run_ahead_of_a_newly_chosen_topic_and_names_a_group_that_is_
     });
     backup.1.as_mut().unwrap().kill().unwrap();
     change(&new, "add", "group", "admin@hasty");
-    backup.expect(&new, "restore", 1, &["lacks records of archive, which"]);
+    // The DENYs that have kept the backup from reading would shut out the restore too.
+    backup.expect(&new, "restore --no-acls", 1, &["lacks records of archive, which"]);
     assert_eq!(offsets(&new, "billing"), [0]);
     change(&new, "remove", "group", "admin@hasty");
     commit(&new, "hasty", 3);
-    backup.expect(&new, "restore --accept-loss", 0, &["hasty has its own offset 3"]);
+    backup.expect(
+        &new,
+        "restore --no-acls --accept-loss",
+        0,
+        &["hasty has its own offset 3"],
+    );
     assert_eq!(offsets(&new, "billing"), [2]);
 }
