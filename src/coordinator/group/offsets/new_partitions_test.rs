@@ -71,7 +71,7 @@ fn only_a_group_that_reads_the_whole_topic_gets_starts_with_or_without_a_failove
         (&[], stopped, [-1; 4]),
         (&[], classic, [-1, -1, 0, 0]),
         (&[], consumer, [-1, -1, 0, 0]),
-        (&[], |it| drop(it.join(join("group"))), [-1; 4]),
+        (&[], |it| _ = it.join(join("group")), [-1; 4]),
     ];
     for (index, (committed, reader, expected)) in cases.into_iter().enumerate() {
         let mut fixture = with_offsets_on(committed);
