@@ -28,13 +28,12 @@ fn scene(change: fn(&mut Setup)) -> Scene {
 }
 
 fn check_often(setup: &mut Setup) {
-    let keys = [
-        "log.retention.check.interval.ms",
-        "offsets.retention.check.interval.ms",
+    let timings = [
+        ("log.retention.check.interval.ms", CHECK_MS),
+        ("offsets.retention.check.interval.ms", CHECK_MS),
+        ("offsets.retention.minutes", 7 * 24 * 60),
     ];
-    setup.timings = [A, B, C]
-        .map(|id| (id, keys.map(|key| (key, CHECK_MS)).into()))
-        .into();
+    setup.timings = [A, B, C].map(|id| (id, timings.into())).into();
 }
 
 fn commit(scene: &mut Scene) {
