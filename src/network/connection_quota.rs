@@ -15,14 +15,14 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore};
-use tokio::time::{Instant, timeout};
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::NetworkError;
 use super::host_overrides::{HostOverrides, LookUp, ask_system};
@@ -31,6 +31,8 @@ use super::host_overrides::{HostOverrides, LookUp, ask_system};
 const LOGINS_SHARE: usize = 8;
 /// Those who hold the room may never finish, or may wait for this very request, as in a rebalance.
 const ROOM_WAIT_MAX: Duration = Duration::from_secs(5);
+/// A request that takes longer to arrive gives its room back, so that stalled clients delay nobody.
+const ARRIVAL_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub struct ConnectionQuota {
@@ -184,6 +186,7 @@ pub struct RequestBytes {
     bytes: usize,
     /// The permits that it has taken of `ConnectionQuota::room`.
     room: usize,
+    room_ends: Option<Instant>,
 }
 
 impl RequestBytes {
@@ -206,21 +209,39 @@ impl RequestBytes {
                 return false;
             };
             permits.forget();
-            self.room += wanted as usize;
+            self.add_room(wanted);
         }
         true
     }
 
-    /// After [`ROOM_WAIT_MAX`] the request goes on without room, and a client that has been sending one
-    /// request for all that time is evicted. Cancel-safe.
+    /// After [`ROOM_WAIT_MAX`] the request goes on without room. Cancel-safe.
     pub(super) async fn wait_for_room(&mut self, bytes: usize) {
-        let (wanted, began) = (self.room_for(bytes), Instant::now());
-        match timeout(ROOM_WAIT_MAX, self.quota.room.acquire_many(wanted)).await {
-            Ok(Ok(permits)) => {
-                permits.forget();
-                self.room += wanted as usize;
+        let wanted = self.room_for(bytes);
+        let waited = timeout(ROOM_WAIT_MAX, self.quota.room.acquire_many(wanted)).await;
+        if waited.is_ok_and(|taken| taken.map(SemaphorePermit::forget).is_ok()) {
+            self.add_room(wanted);
+        }
+    }
+
+    fn add_room(&mut self, permits: u32) {
+        self.room += permits as usize;
+        self.room_ends = Some(Instant::now() + ARRIVAL_MAX);
+    }
+
+    /// Waits for more of a partial request. If that loses its room, its bytes stay counted. Cancel-safe.
+    pub(super) async fn wait_for_rest<T>(&mut self, mut more: Pin<&mut impl Future<Output = T>>) -> T {
+        if let Some(end) = self.room_ends {
+            if let Ok(arrived) = timeout_at(end, &mut more).await {
+                return arrived;
             }
-            _ => self.quota.state.lock().evict_partial_older_than(began),
+            self.return_room();
+        }
+        more.await
+    }
+
+    fn return_room(&mut self) {
+        if self.room_ends.take().is_some() {
+            self.quota.room.add_permits(std::mem::take(&mut self.room));
         }
     }
 
@@ -242,9 +263,7 @@ impl RequestBytes {
 
     pub fn release(&mut self) {
         self.set(0, false);
-        if self.room > 0 {
-            self.quota.room.add_permits(std::mem::take(&mut self.room));
-        }
+        self.return_room();
     }
 
     fn set(&mut self, bytes: usize, is_complete: bool) {
@@ -301,6 +320,7 @@ impl ConnectionSlot {
             usage: self.usage(),
             bytes: 0,
             room: 0,
+            room_ends: None,
         }
     }
 }
@@ -495,14 +515,6 @@ impl OpenConnections {
                 return;
             };
             left = left.saturating_sub(self.evictable.get(&id).map_or(0, bytes_of));
-            self.evict(id);
-        }
-    }
-
-    fn evict_partial_older_than(&mut self, time: Instant) {
-        if let Some((RequestRank::Partial { began }, id)) = self.lowest_request()
-            && began < time
-        {
             self.evict(id);
         }
     }

@@ -222,7 +222,7 @@ async fn requests_that_come_make_room_before_those_that_wait_for_their_answer() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn large_request_waits_for_room_and_evicts_only_a_client_that_has_stalled() {
+async fn large_request_waits_for_room_but_not_for_a_client_that_has_stalled() {
     let quota = ConnectionQuota::new(i32::MAX, i32::MAX, "", usize::MAX, 1_000_000).unwrap();
     let admit = async |is_protected| quota.admit(ip("127.0.0.1"), is_protected).await.unwrap();
     let slots = [admit(false).await, admit(false).await, admit(true).await];
@@ -241,8 +241,14 @@ async fn large_request_waits_for_room_and_evicts_only_a_client_that_has_stalled(
     assert!(began.elapsed() >= ROOM_WAIT_MAX && leaving().is_empty());
 
     second.set_partial(400_000);
-    first.wait_for_room(400_000).await;
-    assert_eq!(leaving(), [1]);
+    let nothing_more = pin!(std::future::pending());
+    tokio::select! {
+        () = second.wait_for_rest(nothing_more) => unreachable!(),
+        () = first.wait_for_room(400_000) => {}
+    }
+    assert!(began.elapsed() < ROOM_WAIT_MAX + ARRIVAL_MAX && leaving().is_empty());
+    assert_eq!((first.room, quota.request_bytes()), (400_000, 400_000));
+    first.release();
     drop(second);
     assert!(first.try_take_room(500_000));
 }

@@ -327,7 +327,8 @@ impl FrameReader {
             }
             // The wait may be long, so the memory is counted first.
             self.count_partial(held);
-            stream.readable_for_one_task().await?;
+            held.wait_for_rest(std::pin::pin!(stream.readable_for_one_task()))
+                .await?;
             if self.read(stream, |guess| held.has_room(guess) && may_begin())? == Some(0) {
                 return Ok(None);
             }
