@@ -133,6 +133,9 @@ fn removal_of_acls_without_a_principal_keeps_to_its_other_flags() {
         run("--add --allow-principal User:a --operation Write --operation Create");
         run("--add --allow-principal User:b --allow-host 192.0.2.1 --operation Read");
         run("--add --deny-principal User:c --operation Read --operation Describe");
+        run("--add --allow-principal User:d --dry-run");
+        let line = "acls --remove --force --topic t --operation Read --dry-run";
+        assert_eq!(rows(&node, line, "/acls", &["principal"]), "User:b User:c");
         for (flags, expected) in [
             ("--operation Alter", "a:WRITE a:CREATE b:READ c:READ c:DESCRIBE"),
             ("--operation Write", "a:CREATE b:READ c:READ c:DESCRIBE"),

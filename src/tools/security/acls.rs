@@ -106,6 +106,10 @@ fn flags(command: Command) -> Command {
             "Lists only the ACLs of this principal.",
         ))
         .arg(switch("force", "Removes without asking."))
+        .arg(switch(
+            "dry-run",
+            "Only lists the ACLs that would be added or removed.",
+        ))
         .args(actions.map(|flag| flag.help_heading("Actions")))
         .args(resources.map(|flag| flag.help_heading("Resources (names may be repeated)")))
         .args(entry_flags().map(|flag| flag.help_heading("ACLs (values may be repeated)")))
@@ -216,6 +220,10 @@ async fn add(call: &Call, cluster: &Cluster) -> ToolResult {
             false => call.out.warn(&mistake),
         }
     }
+    if call.flags.has("dry-run") {
+        print(call, &selected.into_values().flatten().collect());
+        return Ok(());
+    }
     let existing = acls_of(cluster, selected.keys()).await?;
     let mut added = Vec::new();
     for (pattern, acls) in selected {
@@ -278,11 +286,19 @@ async fn remove(call: &Call, cluster: &Cluster) -> ToolResult {
                 acls.iter().map(|acl| narrowed(pattern.filter(), acl)).collect(),
             ),
         };
-        if call.flags.has("force") {
+        if call.flags.has("dry-run") {
+            for filter in filters {
+                removed.extend(cluster.describe_acls(filter).await?);
+            }
+        } else if call.flags.has("force") {
             forced.extend(filters);
         } else if ask_to_confirm(call, &question)? {
             removed.extend(cluster.delete_acls(&filters).await?);
         }
+    }
+    if call.flags.has("dry-run") {
+        print(call, &BTreeSet::from_iter(removed));
+        return Ok(());
     }
     for some in forced.chunks(ACLS_PER_REQUEST) {
         removed.extend(cluster.delete_acls(some).await?);
@@ -336,11 +352,10 @@ async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
     if call.out.is_json() {
         let names = Vec::from_iter(principals.iter().map(ToString::to_string));
         acls.retain(|acl| names.is_empty() || names.iter().any(|name| **name == *acl.principal));
-        call.out.json(&json!({"acls": to_json(&acls)}));
-        return Ok(());
     }
-    if principals.is_empty() {
-        print_by_pattern(call, acls.iter().collect());
+    if call.out.is_json() || principals.is_empty() {
+        print(call, &acls);
+        return Ok(());
     }
     for principal in as_java_set(principals) {
         say!(call, "ACLs for principal `{principal}`");
@@ -350,6 +365,13 @@ async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
         );
     }
     Ok(())
+}
+
+fn print(call: &Call, acls: &BTreeSet<AccessControlEntry>) {
+    match call.out.is_json() {
+        true => call.out.json(&json!({"acls": to_json(acls)})),
+        false => print_by_pattern(call, acls.iter().collect()),
+    }
 }
 
 /// Each name once, in the order of a `HashSet`. The hash is Java's `KafkaPrincipal.hashCode`.

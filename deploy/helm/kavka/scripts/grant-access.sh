@@ -17,9 +17,11 @@ for file in /mnt/users/*; do
   kavka configs --alter --user "${file##*/}" --add-config-file /run/kavka/credential.properties
 done
 
-# add_acls [FLAG... ;]...: adds the ACLs, and prints a line of flags for each single one, separated by tabs.
+# add_acls MODE [FLAG... ;]...: adds the ACLs unless MODE is --dry-run. It prints a line of flags for each single
+# one, separated by tabs.
 add_acls() {
-  local flags=() flag output line resource
+  local mode=$1 flags=() flag output line resource
+  shift
   local resource_text='resourceType=([A-Z_]+), name=(.*), patternType=([A-Z]+)\)'
   local entry_text='\(principal=(.*), host=(.*), operation=([A-Z_]+), permissionType=([A-Z]+)\)'
   local -A flag_of=([TOPIC]=topic [GROUP]=group [TRANSACTIONAL_ID]=transactional-id [USER]=user-principal
@@ -29,7 +31,7 @@ add_acls() {
       flags+=("$flag")
       continue
     fi
-    output=$(kavka acls --add --force "${flags[@]}")
+    output=$(kavka acls --add "$mode" "${flags[@]}")
     flags=()
     while IFS= read -r line; do
       if [[ $line =~ $resource_text ]]; then
@@ -46,14 +48,14 @@ add_acls() {
   done
 }
 
-add_acls "$@" >/tmp/wanted
+add_acls --force "$@" >/tmp/wanted
 echo "The values have $(sort -u /tmp/wanted | wc -l) ACLs."
 if ! was_founded; then exit 0; fi
 
 # Lists of flags overlap, so single ACLs are compared. One that stays is never missing, not even for a moment.
 mapfile -t old_flags </mnt/applied/acls
 if [ "${old_flags[*]}" != "$*" ]; then
-  add_acls "${old_flags[@]}" >/tmp/applied
+  add_acls --dry-run "${old_flags[@]}" >/tmp/applied
   sort -u /tmp/applied | while IFS= read -r line; do
     if grep -qFx -e "$line" /tmp/wanted; then continue; fi
     IFS=$'\t' read -r -a flags <<<"$line"
