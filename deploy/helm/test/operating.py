@@ -63,6 +63,7 @@ def three_nodes(kubernetes: ControlPlane) -> Iterator[str]:
     ledger.verify()
     yield "refuse to remove voters, a bad setting, and another domain"
     release.expect_refusal("no node would start", config={"num.partitions": "many"})
+    release.expect_refusal("no node would start", config={"kavka.protected.topic": "orders"})
     release.expect_refusal("cannot be asked", clusterDomain="other.test")
     release.expect_refusal("controller 2 would be removed, but is a voter", controllers={"replicas": 1})
     yield "uninstall"

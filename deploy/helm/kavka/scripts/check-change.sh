@@ -36,7 +36,9 @@ for properties in "$@"; do
   printf '%s\n' "$properties" node.id=0 "log.dirs=$(mktemp -d)" >/tmp/new.properties
   flags=()
   if grep -q '^process\.roles=.*controller' /tmp/new.properties; then flags=(--no-initial-controllers); fi
-  if ! kavka format -c /tmp/new.properties -t "$CLUSTER_ID" "${flags[@]}" >/dev/null; then
+  # Of all that `kavka check` says, only the safeguards count, because this pod lacks a node's files.
+  if ! kavka format -c /tmp/new.properties -t "$CLUSTER_ID" "${flags[@]}" >/dev/null ||
+    grep -B 1 -E 'would not start(\. Correct the key|: .*possessive)' <(kavka check /tmp/new.properties 2>&1); then
     echo "Refused: no node would start with the new config."
     exit 1
   fi
