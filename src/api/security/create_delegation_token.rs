@@ -3,6 +3,8 @@
 //! - 2: flexible.
 //! - 3: the owner may be another user (KIP-373).
 
+use std::time::Duration;
+
 use aws_lc_rs::rand::{SystemRandom, generate};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -14,6 +16,8 @@ use kavka_controller::security::delegation_tokens::TokenCreation;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 use kavka_security::acl::{AclOperation, ResourceType};
+
+const TOKEN_WAIT_MAX: Duration = Duration::from_secs(10);
 
 pub async fn handle(
     context: &RequestContext,
@@ -37,9 +41,11 @@ pub async fn handle(
     }
     // A broker forwards the request. The controller runs this handler again, and goes on below.
     if context.scope() == ListenerScope::Broker {
-        return Ok(Reply::Value(
-            forwarding::forward(context, &request, context.api_version).await?,
-        ));
+        let response = forwarding::forward(context, &request, context.api_version).await?;
+        if response.error_code == ErrorCode::None.code() {
+            check_still_logged_in(context, &response.token_id).await?;
+        }
+        return Ok(Reply::Value(response));
     }
     let (token_id, now_ms) = (new_token_id()?, context.now_ms);
     let creation = TokenCreation {
@@ -59,7 +65,7 @@ pub async fn handle(
             state.create_delegation_token(creation, now_ms)
         })
         .await?;
-    context.broker.wait_until_published().await;
+    check_still_logged_in(context, &token_id).await?;
     let response = response_with_principals(context, &request)
         .with_issue_timestamp_ms(token.issue_timestamp)
         .with_expiry_timestamp_ms(token.expiration_timestamp)
@@ -67,6 +73,30 @@ pub async fn handle(
         .with_token_id(token_id.into())
         .with_hmac(hmac);
     Ok(Reply::Value(response))
+}
+
+/// A token that is made just after its user's deletion does not go with the user, so nobody may learn its
+/// HMAC. Once this node has acted on the token, it has also acted on such a deletion.
+async fn check_still_logged_in(context: &RequestContext, token_id: &str) -> Result<(), ErrorCode> {
+    let broker = &context.broker;
+    let mut published = broker.published_offset.clone();
+    let is_known = |_: &i64| {
+        broker
+            .metadata
+            .load()
+            .delegation_tokens
+            .by_token_id
+            .contains_key(token_id)
+    };
+    let is_known = tokio::time::timeout(TOKEN_WAIT_MAX, published.wait_for(is_known))
+        .await
+        .is_ok();
+    broker.wait_until_published().await;
+    match context.tally.as_ref().is_some_and(|tally| tally.is_revoked()) {
+        true => Err(ErrorCode::DelegationTokenRequestNotAllowed),
+        false if is_known => Ok(()),
+        false => Err(ErrorCode::RequestTimedOut),
+    }
 }
 
 /// An id must never repeat, because the HMAC of a former token would then be valid again.
