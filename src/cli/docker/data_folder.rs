@@ -20,6 +20,8 @@ pub(crate) const DATA_DIR: &str = "/var/lib/kafka/data";
 /// The official image's data folders: first for a node that variables configure, then for one without any.
 pub(crate) const OFFICIAL_IMAGE_DIRS: [&str; 2] = ["/tmp/kafka-logs", "/tmp/kraft-combined-logs"];
 const BITNAMI_DIR: &str = "/bitnami/kafka/data";
+/// For a volume at /var/lib/kafka, whose folder `data` is hidden by the volume that the image declares.
+const BESIDE_DATA_DIR: &str = "/var/lib/kafka/kavka";
 const MOUNTS: &str = "/proc/self/mountinfo";
 /// A volume is searched for data down to this many levels of folders.
 const SEARCH_DEPTH: usize = 3;
@@ -33,11 +35,11 @@ pub(super) fn choose(container: &Container, node: &mut Description) -> Result<()
     let files = container.files;
     let [with_variables, without] = OFFICIAL_IMAGE_DIRS;
     // The folders are in the order in which a new node prefers them. The first is that of the image whose
-    // rules the settings follow. DATA_DIR is last, because it is a volume even if nobody mounts one.
+    // rules the settings follow. DATA_DIR is late, because it is a volume even if nobody mounts one.
     let folders = match node.source {
-        Source::SingleNode => [without, with_variables, BITNAMI_DIR, DATA_DIR],
-        Source::Official => [with_variables, without, BITNAMI_DIR, DATA_DIR],
-        Source::Bitnami => [BITNAMI_DIR, with_variables, without, DATA_DIR],
+        Source::SingleNode => [without, with_variables, BITNAMI_DIR, DATA_DIR, BESIDE_DATA_DIR],
+        Source::Official => [with_variables, without, BITNAMI_DIR, DATA_DIR, BESIDE_DATA_DIR],
+        Source::Bitnami => [BITNAMI_DIR, with_variables, without, DATA_DIR, BESIDE_DATA_DIR],
     };
     let mounts = Mount::all(files);
     let on_volumes = folders_on_volumes(folders, &mounts);
@@ -59,7 +61,9 @@ pub(super) fn choose(container: &Container, node: &mut Description) -> Result<()
         }
     };
     // An unused volume at DATA_DIR gets no warning, because the user may not have asked for it.
-    if let Some(unused) = on_volumes.iter().find(|path| **path != DATA_DIR)
+    if let Some(unused) = on_volumes
+        .iter()
+        .find(|path| ![DATA_DIR, BESIDE_DATA_DIR].contains(path))
         && *unused != folder
     {
         node.warnings.push(format!(
@@ -80,7 +84,7 @@ pub(super) fn choose(container: &Container, node: &mut Description) -> Result<()
 }
 
 /// The `folders` that are on a volume. Those whose volume outlasts the container come first.
-fn folders_on_volumes(folders: [&'static str; 4], mounts: &[Mount]) -> Vec<&'static str> {
+fn folders_on_volumes(folders: [&'static str; 5], mounts: &[Mount]) -> Vec<&'static str> {
     let mut on_volumes = folders.to_vec();
     on_volumes.retain(|folder| volume_of(folder, mounts).is_some());
     on_volumes.stable_sort_by_key(|folder| volume_of(folder, mounts));
@@ -210,7 +214,7 @@ pub(super) fn is_on_volume(files: &dyn Files, folder: &str) -> bool {
 fn folder_with_data(
     files: &dyn Files,
     mounts: &[Mount],
-    folders: [&'static str; 4],
+    folders: [&'static str; 5],
 ) -> Result<Option<&'static str>, CliError> {
     // `closed` is a folder that cannot be entered, and so may hold data.
     let (mut with_data, mut closed) = (Vec::new(), None);
@@ -305,10 +309,12 @@ impl Mount {
 }
 
 /// The kind of volume that is mounted for `folder`. A tmpfs does not count, and neither does a mount above
-/// the folder, such as /tmp. Only Bitnami's folder may have its volume further up.
+/// the folder, such as /tmp. Only two folders have their volume further up.
 fn volume_of(folder: &str, mounts: &[Mount]) -> Option<Volume> {
-    let covers = |path: &str| {
-        path == folder || (folder == BITNAMI_DIR && matches!(path, "/bitnami" | "/bitnami/kafka"))
+    let covers = |path: &str| match folder {
+        BITNAMI_DIR => matches!(path, "/bitnami" | "/bitnami/kafka" | BITNAMI_DIR),
+        BESIDE_DATA_DIR => path == "/var/lib/kafka",
+        _ => path == folder,
     };
     let mount = mounts
         .iter()
@@ -420,6 +426,10 @@ mod data_folder_test {
         for source in [&*anonymous, "/pods/a/volumes/kubernetes.io~empty-dir/scratch"] {
             let node = node(&[KEY], &[DATA_DIR, &format!("{source}:{LOGS}")], &[]).unwrap();
             assert_eq!(node.properties["log.dirs"], DATA_DIR);
+        }
+        for (source, folder) in [(&*anonymous, BESIDE_DATA_DIR), ("/other", DATA_DIR)] {
+            let node = node(&[KEY], &["/var/lib/kafka", &format!("{source}:{DATA_DIR}")], &[]).unwrap();
+            assert_eq!(node.properties["log.dirs"], folder);
         }
     }
 
