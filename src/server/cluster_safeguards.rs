@@ -1,11 +1,13 @@
-//! Keeps a broker from starting without a safeguard that its cluster has: an authorizer, or a stored config.
+//! Keeps a node from starting without a safeguard that its cluster has: an authorizer, or a stored config.
 //!
 //! Only a running node can delete a stored config, and only a roll can switch authorization off. So each
 //! refusal names the line of the properties file with which the broker starts all the same.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::dynamic_config::stored_configs;
+use super::fatal::Fatal;
 use super::{ServerError, cluster_checks, millis};
 use kavka_client::{Backoff, ClientError, ControllerChannel};
 use kavka_config::dynamic_config::{IGNORED_CONFIGS, ignored_configs};
@@ -25,25 +27,39 @@ pub(super) async fn check_authorizer(
     config: &KafkaConfig,
     channel: &ControllerChannel,
 ) -> Result<(), ServerError> {
-    let ask = async {
-        let mut backoff = RETRY_BACKOFF;
-        // The active controller of this process has the same file as the broker.
-        while !channel.is_local() {
-            match missing_authorizer(config, channel).await {
-                Ok(refusal) => return refusal,
-                Err(_) => tokio::time::sleep(backoff.next_delay()).await,
-            }
-        }
-        None
-    };
-    match tokio::time::timeout(millis(config.initial_broker_registration_timeout_ms), ask).await {
+    let timeout = millis(config.initial_broker_registration_timeout_ms);
+    match tokio::time::timeout(timeout, ask_until_answered(config, channel)).await {
         Ok(None) => Ok(()),
         Ok(Some(refusal)) => Err(ConfigError::rule(refusal).into()),
         Err(_) => Err(ServerError::Fatal(cluster_checks::no_quorum(config))),
     }
 }
 
-/// Asks the active controller once, and returns the reason why a broker with `config` must not start.
+/// The same for a controller, which once active would allow all that the brokers forward. It cannot hold up
+/// its start, because the quorum may need its vote.
+pub(super) async fn end_without_authorizer(
+    config: Arc<KafkaConfig>,
+    channel: ControllerChannel,
+    fatal: Fatal,
+) {
+    if let Some(refusal) = ask_until_answered(&config, &channel).await {
+        fatal.end(&refusal);
+    }
+}
+
+async fn ask_until_answered(config: &KafkaConfig, channel: &ControllerChannel) -> Option<String> {
+    let mut backoff = RETRY_BACKOFF;
+    // The active controller of this process has the same file.
+    while !channel.is_local() {
+        match missing_authorizer(config, channel).await {
+            Ok(refusal) => return refusal,
+            Err(_) => tokio::time::sleep(backoff.next_delay()).await,
+        }
+    }
+    None
+}
+
+/// Asks the active controller once, and returns the reason why a node with `config` must not start.
 pub(super) async fn missing_authorizer(
     config: &KafkaConfig,
     channel: &ControllerChannel,
@@ -64,7 +80,7 @@ pub(super) async fn missing_authorizer(
     };
     Ok((code != ErrorCode::SecurityDisabled).then(|| {
         format!(
-            "The active controller has an authorizer, but this broker has none and would allow every request. \
+            "The active controller has an authorizer, but this node has none and would allow every request. \
              Set authorizer.class.name and super.users as on the other nodes. To switch authorization off, \
              set {UNENFORCED_ALLOWED}=true until no node has an authorizer."
         )

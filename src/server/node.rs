@@ -174,6 +174,11 @@ impl Node {
                 SettingWarnings::start(&self.broker, control),
                 Arc::new(PeerNames(self.environment.config.clone())),
             ]);
+            control.spawn(cluster_safeguards::end_without_authorizer(
+                self.environment.config.clone(),
+                self.plane.channel.clone(),
+                self.environment.fatal.clone(),
+            ));
             &self.listeners.advertised_controller
         };
         let (config, replicas) = (self.broker.current_config.load(), &self.broker.replica_manager);

@@ -162,9 +162,9 @@ async fn rejoin(broker: &Broker, next: NextStart) -> Vec<String> {
         controllers.clear();
     }
     let missing_authorizer = async {
-        match next.config.is_broker() && !is_only_voter {
-            true => cluster_safeguards::missing_authorizer(&next.config, &broker.controller_channel).await,
-            false => Ok(None),
+        match is_only_voter {
+            true => Ok(None),
+            false => cluster_safeguards::missing_authorizer(&next.config, &broker.controller_channel).await,
         }
     };
     let (missing_authorizer, of_controllers, of_brokers) = join3(

@@ -9,7 +9,7 @@ use crate::check::assert_check;
 use crate::configs::{BROKER, DELETE, SET, alter};
 use crate::support::client::Client;
 use crate::support::cluster::{CONTROLLER_ID, Cluster};
-use crate::support::node::Node;
+use crate::support::node::{Node, wait_until};
 use crate::support::{tool, topic};
 
 const CLASS_NAME: &str = "authorizer.class.name";
@@ -64,6 +64,18 @@ fn broker_without_the_controllers_authorizer_starts_only_after_the_controller_ha
     broker.wait_for_failure(UNENFORCED_ALLOWED);
     restart_with(cluster.node(CONTROLLER_ID), &[(CLASS_NAME, "")]);
     cluster.node(1).start_again();
+}
+
+#[test]
+fn controller_without_the_active_ones_authorizer_ends() {
+    let roles = [(1, "controller"), (2, "controller"), (3, "controller")];
+    let mut cluster = Cluster::formatted(&roles, &AUTHORIZER);
+    cluster.start_together(&[1, 2]);
+    wait_until("one is active", || cluster.node(1).health(&[]).is_ok());
+    let controller = cluster.node(3);
+    controller.configure(&[(CLASS_NAME, "")]);
+    controller.launch();
+    controller.wait_for_failure(UNENFORCED_ALLOWED);
 }
 
 #[test]
