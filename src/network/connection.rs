@@ -146,9 +146,8 @@ pub struct ServedConnection {
     pub sasl: Option<Arc<ListenerLogin>>,
     /// Set if the SASL login expires, so that the client has to authenticate again.
     pub(super) session: Option<Box<ExpiringSession>>,
-    /// Tells the quota of connections when this one was last used, and signals its eviction. With `None`, the
-    /// connection is never evicted.
-    pub usage: Option<Arc<Usage>>,
+    /// Tells the quota of connections when this one was last used, and signals its eviction.
+    pub usage: Arc<Usage>,
     /// Turns true when the node shuts down.
     pub shutdown: watch::Receiver<bool>,
     pub(super) in_flight: InFlightLimits,
@@ -172,12 +171,7 @@ impl ServedConnection {
     /// requests that have taken effect.
     pub async fn run(mut self) -> ConnectionEnd {
         let usage = self.usage.clone();
-        let evicted = async {
-            match &usage {
-                Some(usage) => usage.evicted().await,
-                None => std::future::pending().await,
-            }
-        };
+        let evicted = usage.evicted();
         let router = self.handler.router();
         let open = router.map(|router| OpenTally::new(&router.broker().clients, self.context.id));
         self.tally = open.as_ref().map(|OpenTally(tally)| tally.clone());
@@ -265,9 +259,7 @@ impl ServedConnection {
         }
         // This is the first SASL login, if the listener asks for one.
         self.log_in(None).await?;
-        if let Some(usage) = &self.usage {
-            usage.finish_login();
-        }
+        self.usage.finish_login();
         if let Some(tally) = &self.tally {
             let user = self.context.principal.to_string();
             tally.set_login(&user, self.host(), &self.context.listener_name, uses_tls);
@@ -533,7 +525,7 @@ struct Activity {
     /// True from the start of a turn until its first traffic.
     is_new_turn: AtomicBool,
     bytes_moved: Arc<AtomicU64>,
-    usage: Option<Arc<Usage>>,
+    usage: Arc<Usage>,
 }
 
 struct ActivityTimes {
@@ -546,7 +538,7 @@ impl Activity {
     const SLEEP_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
     const SLEEP_MIN: Duration = Duration::from_millis(10);
 
-    fn new(bytes_moved: Arc<AtomicU64>, usage: Option<Arc<Usage>>) -> Self {
+    fn new(bytes_moved: Arc<AtomicU64>, usage: Arc<Usage>) -> Self {
         let now = Instant::now();
         Self {
             times: Mutex::new(ActivityTimes {
@@ -567,9 +559,7 @@ impl Activity {
             self.is_new_turn.store(false, Ordering::Relaxed);
             times.first_of_turn = now;
         }
-        if let Some(usage) = &self.usage {
-            usage.touch(now);
-        }
+        self.usage.touch(now);
     }
 
     fn last(&self) -> Instant {

@@ -31,6 +31,8 @@ use super::host_overrides::{HostOverrides, LookUp, ask_system};
 const LOGINS_SHARE: usize = 8;
 /// Those who hold the room may never finish, or may wait for this very request, as in a rebalance.
 const ROOM_WAIT_MAX: Duration = Duration::from_secs(5);
+/// A follower's full fetch of 10,000 partitions is smaller than this.
+const PROTECTED_BYTES_MAX: usize = 512 * 1024;
 /// A request that takes longer to arrive gives its room back, so that stalled clients delay nobody.
 const ARRIVAL_MAX: Duration = Duration::from_secs(1);
 
@@ -147,10 +149,15 @@ impl Usage {
         self.opened + Duration::from_nanos(self.last_used.load(Ordering::Relaxed))
     }
 
-    /// Returns `None` if the connection is not evicted for memory: it is protected or has no counted request.
+    /// Clients may use the listener between the brokers too, and only they send much in one request.
+    fn protects(&self, bytes: usize) -> bool {
+        self.is_protected && bytes < PROTECTED_BYTES_MAX
+    }
+
+    /// Returns `None` if the connection is not evicted for memory: its request is protected or not counted.
     fn rank(&self) -> Option<RequestRank> {
         let bytes = self.request_bytes.load(Ordering::Relaxed);
-        if bytes == 0 || self.is_protected {
+        if bytes == 0 || self.protects(bytes) {
             return None;
         }
         let began = self.opened + Duration::from_nanos(self.request_began.load(Ordering::Relaxed));
@@ -182,7 +189,7 @@ impl Usage {
 #[derive(Debug)]
 pub struct RequestBytes {
     quota: Arc<ConnectionQuota>,
-    usage: Option<Arc<Usage>>,
+    usage: Arc<Usage>,
     bytes: usize,
     /// The permits that it has taken of `ConnectionQuota::room`.
     room: usize,
@@ -245,9 +252,8 @@ impl RequestBytes {
         }
     }
 
-    /// A protected connection never waits.
     fn room_for(&self, bytes: usize) -> u32 {
-        if bytes < Self::LARGE || self.usage.as_ref().is_none_or(|usage| usage.is_protected) {
+        if bytes < Self::LARGE || self.usage.protects(bytes) {
             return 0;
         }
         u32::try_from(bytes.min(self.quota.room_max)).unwrap_or(u32::MAX)
@@ -269,9 +275,7 @@ impl RequestBytes {
     fn set(&mut self, bytes: usize, is_complete: bool) {
         let bytes = if bytes < Self::COUNTED_FROM { 0 } else { bytes };
         let before = std::mem::replace(&mut self.bytes, bytes);
-        if let Some(usage) = &self.usage {
-            usage.note_request(before, bytes, is_complete);
-        }
+        self.usage.note_request(before, bytes, is_complete);
         if bytes < before {
             self.quota
                 .request_bytes
@@ -294,24 +298,19 @@ impl Drop for RequestBytes {
 pub struct ConnectionSlot {
     quota: Arc<ConnectionQuota>,
     address: IpAddr,
-    /// The id and the entry of this connection in `OpenConnections::evictable`, if it has one.
-    evictable: Option<(u64, Arc<Usage>)>,
+    /// The key of this connection in `OpenConnections::evictable`.
+    id: u64,
+    usage: Arc<Usage>,
 }
 
 impl ConnectionSlot {
     /// Until [`Usage::finish_login`], the connection may lose its descriptor even if it is protected.
     pub fn begin_login(&mut self) {
-        // Only a protected connection has no entry yet.
-        let is_protected = true;
-        let (_, usage) = self
-            .evictable
-            .get_or_insert_with(|| self.quota.state.lock().track(is_protected));
-        usage.is_logging_in.store(true, Ordering::Relaxed);
+        self.usage.is_logging_in.store(true, Ordering::Relaxed);
     }
 
-    /// A protected connection that needs no login has none, because it is never evicted.
-    pub fn usage(&self) -> Option<Arc<Usage>> {
-        self.evictable.as_ref().map(|(_, usage)| usage.clone())
+    pub fn usage(&self) -> Arc<Usage> {
+        self.usage.clone()
     }
 
     pub fn request_bytes(&self) -> RequestBytes {
@@ -443,11 +442,9 @@ impl ConnectionQuota {
         }
         *state.per_ip.entry(address).or_default() += 1;
         state.total += 1;
-        let evictable = if is_protected {
-            None
-        } else {
-            Some(state.track(is_protected))
-        };
+        let (id, usage) = (state.next_id, Usage::new(is_protected));
+        state.next_id += 1;
+        state.evictable.insert(id, usage.clone());
         // A protected connection is admitted even at `max.connections`, and others then have to go.
         if let Some(max) = state.limits.total_max {
             state.make_room(max);
@@ -455,21 +452,13 @@ impl ConnectionQuota {
         Some(Ok(ConnectionSlot {
             quota: self.clone(),
             address,
-            evictable,
+            id,
+            usage,
         }))
     }
 }
 
 impl OpenConnections {
-    /// Enters a connection among the evictable ones. A protected one is entered only for the sake of its
-    /// login.
-    fn track(&mut self, is_protected: bool) -> (u64, Arc<Usage>) {
-        let (id, usage) = (self.next_id, Usage::new(is_protected));
-        self.next_id += 1;
-        self.evictable.insert(id, usage.clone());
-        (id, usage)
-    }
-
     /// The number of connections that are open and not evicted.
     fn staying(&self) -> usize {
         self.total - self.leaving.len()
@@ -537,11 +526,9 @@ impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut state = self.quota.state.lock();
         state.total -= 1;
-        if let Some((id, _)) = &self.evictable {
-            // The connection is in one of the two, depending on whether it was evicted.
-            state.evictable.remove(id);
-            state.leaving.remove(id);
-        }
+        // The connection is in one of the two, depending on whether it was evicted.
+        state.evictable.remove(&self.id);
+        state.leaving.remove(&self.id);
         if let Some(count) = state.per_ip.get_mut(&self.address) {
             *count -= 1;
             if *count == 0 {

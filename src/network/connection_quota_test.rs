@@ -71,9 +71,9 @@ async fn protected_connection_over_the_total_closes_the_least_recently_used_of_t
         others.push(admit(false).await.unwrap());
         tokio::time::advance(std::time::Duration::from_millis(1)).await;
     }
-    others[0].usage().unwrap().touch(Instant::now());
+    others[0].usage().touch(Instant::now());
     let evicted = |slot: &ConnectionSlot| {
-        let usage = slot.usage().unwrap();
+        let usage = slot.usage();
         async move {
             tokio::time::timeout(std::time::Duration::from_millis(1), usage.evicted())
                 .await
@@ -81,7 +81,6 @@ async fn protected_connection_over_the_total_closes_the_least_recently_used_of_t
         }
     };
     let first = admit(true).await.unwrap();
-    assert!(first.usage().is_none());
     assert!(evicted(&others[1]).await);
     let _second = admit(true).await.unwrap();
     assert!(evicted(&others[2]).await);
@@ -112,9 +111,9 @@ async fn connection_that_makes_room_is_not_told_twice() {
         let state = quota.state.lock();
         (state.total, state.leaving.len(), state.evictable.len())
     };
-    assert_eq!(counts(), (3, 1, 1));
+    assert_eq!(counts(), (3, 1, 2));
     drop(others);
-    assert_eq!(counts(), (1, 0, 0));
+    assert_eq!(counts(), (1, 0, 1));
 }
 
 #[tokio::test]
@@ -144,11 +143,11 @@ async fn connection_over_what_may_be_open_takes_the_place_of_the_least_recently_
         tokio::select! {
             biased;
             _ = &mut coming => panic!("let in before there was a place"),
-            () = async { least_used.usage().unwrap().evicted().await } => {}
+            () = async { least_used.usage().evicted().await } => {}
         }
         drop(least_used);
         assert!(coming.await.is_ok());
-        let other_id = other.evictable.as_ref().unwrap().0;
+        let other_id = other.id;
         assert!(quota.state.lock().evictable.contains_key(&other_id));
     }
 }
@@ -167,7 +166,7 @@ async fn many_unfinished_logins_lose_their_descriptors_before_clients_that_have_
             let mut slot = quota.admit(ip("127.0.0.1"), is_protected).await.unwrap();
             slot.begin_login();
             if number < logged_in {
-                slot.usage().unwrap().finish_login();
+                slot.usage().finish_login();
             }
             slots.push(slot);
             tokio::time::advance(std::time::Duration::from_millis(1)).await;
@@ -201,9 +200,7 @@ async fn requests_that_come_make_room_before_those_that_wait_for_their_answer() 
     }
     let leaving = || {
         let state = quota.state.lock();
-        let is_leaving = |(slot, _): &(ConnectionSlot, RequestBytes)| {
-            state.leaving.contains_key(&slot.evictable.as_ref().unwrap().0)
-        };
+        let is_leaving = |(slot, _): &(ConnectionSlot, RequestBytes)| state.leaving.contains_key(&slot.id);
         slots.iter().map(is_leaving).collect::<Vec<bool>>()
     };
     assert_eq!(quota.request_bytes(), 1_150_000);
@@ -215,10 +212,12 @@ async fn requests_that_come_make_room_before_those_that_wait_for_their_answer() 
     assert_eq!(leaving(), [false, false, false, true, true]);
     held.set_partial(400_000);
     assert_eq!(leaving(), [false, false, true, true, true], "the largest");
-    held.set_partial(900_000);
-    assert_eq!(leaving(), [false, true, true, true, true]);
     held.set_partial(2_000_000);
-    assert_eq!(leaving(), [true; 5]);
+    assert_eq!(leaving(), [false, false, true, true, true]);
+    assert!(
+        quota.state.lock().leaving.contains_key(&protected.id),
+        "too large to be a follower's"
+    );
 }
 
 #[tokio::test(start_paused = true)]
