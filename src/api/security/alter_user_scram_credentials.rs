@@ -1,10 +1,12 @@
 //! AlterUserScramCredentials (key 51), version 0: stores and removes the credentials of users (KIP-554).
 //!
-//! Unlike Kafka, the controller refuses to delete the credential with which its own node logs in.
+//! Unlike Kafka, both the broker that forwards the request and the controller refuse to delete the credential
+//! with which their own node logs in.
 
 use std::collections::BTreeSet;
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::pipeline::forwarding;
+use crate::{ApiError, ErrorResponse, ListenerScope, Reply, RequestContext};
 use kavka_collections::stable_sort::CollectByInsert;
 use kavka_config::{KafkaConfig, ListenerSettings};
 use kavka_protocol::ErrorCode;
@@ -18,8 +20,14 @@ pub async fn handle(
     context: &RequestContext,
     request: AlterUserScramCredentialsRequest,
 ) -> Result<Reply<AlterUserScramCredentialsResponse>, ApiError> {
+    let keeps_login = check_node_keeps_its_login(&context.broker.config, &request.deletions);
+    if context.scope() == ListenerScope::Broker && keeps_login.is_ok() {
+        return Ok(Reply::Value(
+            forwarding::forward(context, &request, context.api_version).await?,
+        ));
+    }
     context.authorize_cluster(AclOperation::Alter)?;
-    check_node_keeps_its_login(&context.broker.config, &request.deletions)?;
+    keeps_login?;
     let response = context
         .controller()?
         .submit(&context.for_controller_untimed(), move |state, _| {
