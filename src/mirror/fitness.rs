@@ -181,9 +181,10 @@ impl Mirror {
         let plans = originals.into_iter().map(|(name, original)| {
             let count = original.replicas.unwrap_or(0).clamp(least.into(), most.into());
             let replicas = (count > 0).then_some(count);
+            // With a minimum above the brokers that run, the copy would take no records.
             let needed = original
                 .min_isr_for(replicas)
-                .filter(|min| Some(*min) > default_min_isr);
+                .filter(|min| Some(*min) > default_min_isr && *min <= copy.brokers.len() as i64);
             let min_isr = chosen.min_isr.or(needed);
             (name, [original, Durability { replicas, min_isr }])
         });

@@ -202,7 +202,8 @@ impl Selection {
     pub(crate) fn named_groups(&self) -> Option<Vec<String>> {
         let Choice { included, excluded } = &self.groups;
         let names = included.exact_names().filter(|name| self.has_group(name));
-        (included.expressions.is_empty() || excluded.matches("")).then(|| names.map(str::to_owned).collect())
+        let excludes_all = excluded.expressions.iter().any(|(text, _)| text == ".*");
+        (included.expressions.is_empty() || excludes_all).then(|| names.map(str::to_owned).collect())
     }
 
     pub(crate) fn group_patterns(&self) -> &Patterns {

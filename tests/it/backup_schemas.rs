@@ -140,6 +140,9 @@ fn registry_that_cannot_be_used_without_its_name_is_a_loss_that_the_backup_remem
     backup.expect(&node, "restore --rename orders=old --dry-run", 1, &words);
     backup.expect(&node, &with(&port, once), 0, &[]);
     backup.expect(None, "backup verify", 0, &[]);
+    // The schemas of the earlier run do not make up for those that later records may need.
+    backup.expect(&node, once, 1, &words);
+    backup.expect(None, "backup verify", 1, &words);
 }
 
 #[test]

@@ -54,7 +54,7 @@ impl Restore<'_> {
         let mut targets = self.read_targets(&checkpoint, &catalog).await?;
         self.note_first_copies(&checkpoint, &catalog, &targets);
         self.choose_groups(&mut targets);
-        self.apply_settings(&mut targets).await?;
+        self.apply_settings(&mut targets, &here).await?;
         self.judge(&checkpoint, &catalog, &targets, &partial_copies);
         self.print(&checkpoint, &targets);
         for (name, _) in catalog.topics.iter().filter(|(_, it)| it.previous.is_some()) {
@@ -136,7 +136,7 @@ impl Restore<'_> {
     }
 
     /// Gives each target its replicas and configs, and notes where those promise less than the source's did.
-    async fn apply_settings(&self, targets: &mut [Target]) -> MirrorResult {
+    async fn apply_settings(&self, targets: &mut [Target], here: &Metadata) -> MirrorResult {
         let brokers = self.destination.broker_count().await?;
         let (default_min_isr, mut changes) = (self.destination.default_min_isr().await, Vec::new());
         for Target { name, manifest, .. } in targets {
@@ -148,10 +148,14 @@ impl Restore<'_> {
                 .settings
                 .replication_factor
                 .unwrap_or(manifest.replicas.min(brokers));
-            let replicas = Some(manifest.replicas.into()).filter(|count| *count > 0);
+            // An earlier run may have created the topic with fewer.
+            let existing = here.topic(name).ok().and_then(|it| it.partitions.first());
+            let replicas = existing.map_or(manifest.replicas.into(), |it| it.replicas.len() as i64);
+            let replicas = Some(replicas).filter(|count| *count > 0);
+            // With a minimum above the brokers that run, the topic would take no records.
             if let Some(min) = source
                 .min_isr_for(replicas)
-                .filter(|min| Some(*min) > default_min_isr)
+                .filter(|min| Some(*min) > default_min_isr && *min <= here.brokers.len() as i64)
             {
                 manifest
                     .configs

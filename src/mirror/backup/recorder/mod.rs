@@ -184,7 +184,10 @@ impl Backup {
 impl Recorder<'_> {
     async fn run(&self) -> MirrorResult {
         self.check_label().await?;
-        self.find_registry().await?;
+        // The records of a cluster in trouble are worth copying even without its schemas.
+        if let Err(outage) = self.find_registry().await {
+            *self.registry.borrow_mut() = Err(outage);
+        }
         self.trust.try_first_agreement().await;
         let mut writer = Box::pin(Writer::resume(self)).await?;
         self.backup

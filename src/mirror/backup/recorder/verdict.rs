@@ -111,7 +111,9 @@ impl Recorder<'_> {
         lacks.schemas = self.failure_in(READING_SUBJECTS);
         lacks.newer_schemas = self.failure_in(READING_SCHEMAS);
         lacks.newer_acls = self.failure_in(READING_ACLS);
-        if checkpoint.schemas.is_none() {
+        // No later checkpoint catches up with a registry that cannot be used.
+        let is_unusable = matches!(*self.registry.borrow(), Err(MirrorError::Refused(_)));
+        if checkpoint.schemas.is_none() || is_unusable && lacks.newer_schemas.is_some() {
             lacks.schemas = lacks.newer_schemas.take();
         } else if self.lacks_registry() {
             let text = "The schemas are from an earlier run, because the backup now has no registry.";
