@@ -19,7 +19,7 @@ from certificates import Authority, Identity
 from load import PARTITIONS, Ledger
 
 PASSWORD = "a, b=[c] \"d\" 'e' \\n ${f:g} $(h) & é\n#i\n"
-NODES = {"password": PASSWORD[::-1]}
+NODES = {"password": f"{PASSWORD} of the nodes"}
 APP_ACLS = [["--allow-principal", "User:app", "--producer", "--consumer", "--topic=ledger", "--group=ledger"]]
 SCRAM = {"enabled": True, "nodes": {"secretName": "nodes"}, "users": {"app": {"secretName": "app"}}}
 APP_LOGIN = {"sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "app", "sasl.password": PASSWORD}

@@ -24,6 +24,8 @@ escaped_password() {
 nodes_login() {
   local password module=org.apache.kafka.common.security.scram.ScramLoginModule
   password=$(escaped_password /mnt/nodes-password/password) || return
+  # A node refuses a password that looks like a config provider's variable, so `$` gets its octal escape.
+  password=${password//\$/\\044}
   escaped "$module required username=\"$NODES_USER\" password=\"$password\";"
 }
 

@@ -11,12 +11,6 @@ until kavka metadata-quorum describe --status >/dev/null; do sleep 2; done
 # The pods may be rolling meanwhile.
 echo default.api.timeout.ms=120000 >>/run/kavka/default.properties
 
-for file in /mnt/users/*; do
-  password=$(escaped_password "$file")
-  printf 'SCRAM-SHA-512=password=%s\n' "$password" >/run/kavka/credential.properties
-  kavka configs --alter --user "${file##*/}" --add-config-file /run/kavka/credential.properties
-done
-
 # add_acls MODE [FLAG... ;]...: adds the ACLs unless MODE is --dry-run. It prints a line of flags for each single
 # one, separated by tabs.
 add_acls() {
@@ -48,7 +42,16 @@ add_acls() {
   done
 }
 
-add_acls --force "$@" >/tmp/wanted
+# What a failed job has granted is on no record, and no rollback would take it back. So all is tried first.
+add_acls --dry-run "$@" >/tmp/wanted
+for file in /mnt/users/*; do escaped_password "$file" >/dev/null; done
+
+for file in /mnt/users/*; do
+  password=$(escaped_password "$file")
+  printf 'SCRAM-SHA-512=password=%s\n' "$password" >/run/kavka/credential.properties
+  kavka configs --alter --user "${file##*/}" --add-config-file /run/kavka/credential.properties
+done
+add_acls --force "$@" >/dev/null
 echo "The values have $(sort -u /tmp/wanted | wc -l) ACLs."
 if ! was_founded; then exit 0; fi
 
