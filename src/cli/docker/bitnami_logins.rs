@@ -199,7 +199,8 @@ fn check_passwords(
     {
         refuse!(
             "Other passwords are set, but everybody could log in as {name} with the default password of the image \
-             bitnami/kafka. Set {variable}."
+             bitnami/kafka. Set {variable}. If running nodes log in with the default, set it to that for the roll, \
+             and change the password afterwards."
         );
     }
     if accepted.iter().any(|login| login.password == DEFAULT_PASSWORD) {

@@ -78,7 +78,7 @@ pub fn resembles(name: &str, key: &str) -> bool {
 /// `super.users` alone does not count, because many files for development have it.
 fn of_authorizer(config: &KafkaConfig, name: &str, text: &str) -> Option<String> {
     let names_class = text.contains('.') && text.ends_with("Authorizer");
-    let denies = name == ALLOW_EVERYONE && !text.eq_ignore_ascii_case("true");
+    let denies = name == ALLOW_EVERYONE && !text.to_lowercase().contains("true");
     ((names_class || denies) && !authorizer_config::is_enabled(config))
         .then(|| format!("and without {CLASS_NAME} every request is allowed"))
 }
@@ -295,6 +295,7 @@ mod safeguards_test {
     fn ignored_key_that_would_close_nothing_passes() {
         for lines in [
             "super.users=User:admin allow.everyone.if.no.acl.found=true",
+            "allow.everyone.if.no.acl.found=\"true\"",
             "listener.name.OUTSIDE.ssl.client.auth=none",
             "listener.name.OUTSIDE.ssl.client.auth=required ssl.client.auth=required",
             "listener.name.gone.ssl.client.auth=required listener.name.outside.ssl.client.auth=none",
