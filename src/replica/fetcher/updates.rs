@@ -3,9 +3,10 @@
 //! Most updates need only the page cache, and run at once. Those that may wait for the disk are detached.
 //! The fetcher does wait for the syncs of `flush.messages`, because its next fetch has to report them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,14 +14,13 @@ use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet};
 
 use super::{FetcherHandle, FollowerPosition, LogChange, LogUpdate};
-use crate::log_dirs::disk_gate::PooledJob;
 use crate::{DiskGate, Partition, ReplicaError, ReplicaManager};
+use kavka_io::threads;
 use kavka_log::UnifiedLog;
 use kavka_telemetry::warn;
 
-/// How many partitions of a response are synced at once for `flush.messages`. A log directory may use 16
-/// threads of the blocking pool for that, so even three fetchers leave one to producers.
-const SYNCS_AT_ONCE_MAX: usize = 5;
+/// How many partitions of a response are synced at once for `flush.messages`, in each log directory.
+const SYNCS_AT_ONCE_MAX: usize = 64;
 /// How many detached updates of a fetcher run or wait for a thread in one log directory. So other work never
 /// queues behind hundreds of them.
 const DETACHED_AT_ONCE_MAX: usize = 8;
@@ -68,7 +68,7 @@ impl LogUpdater {
 
     /// Returns when each update is applied or detached.
     pub async fn apply(&mut self, updates: &[LogUpdate]) {
-        let mut syncing = VecDeque::<(&LogUpdate, PooledJob<_>)>::new();
+        let mut syncing = BTreeMap::<Arc<Path>, Vec<_>>::new();
         let mut detached = Vec::new();
         let (manager, gate) = (&self.manager, &self.manager.gate);
         for update in updates {
@@ -88,22 +88,28 @@ impl LogUpdater {
             } else if records_size(update) == 0 || !log.syncs_appends() {
                 self.report(update, partition.apply_update(update));
             } else {
-                drop(slot);
-                if syncing.len() == SYNCS_AT_ONCE_MAX
-                    && let Some((oldest, job)) = syncing.pop_front()
-                {
-                    self.report(oldest, pause_on_shutdown(job.await));
-                }
-                let (turn, copy) = (gate.pool_turn(log.parent_path()).await, update.clone());
-                syncing.push_back((update, turn.start(move || partition.apply_update(&copy))));
+                syncing
+                    .entry(log.parent_dir())
+                    .or_default()
+                    .push((partition, update.clone()));
             }
+        }
+        let mut jobs = Vec::new();
+        for (log_dir, updates) in syncing {
+            let (turn, updates) = (gate.pool_turn(&log_dir).await, Arc::new(updates));
+            jobs.push((updates.clone(), turn.start(move || apply_together(&updates))));
         }
         if !detached.is_empty() {
             Box::pin(self.detach(detached)).await;
         }
-        // The newest job usually ends last, so in this order the task is woken only once.
-        for (update, job) in syncing.into_iter().rev() {
-            self.report(update, pause_on_shutdown(job.await));
+        for (updates, job) in jobs {
+            let mut results = job.await.into_iter().flatten();
+            for (_, update) in &*updates {
+                self.report(
+                    update,
+                    pause_on_shutdown(results.next().and_then(OnceLock::into_inner)),
+                );
+            }
         }
     }
 
@@ -188,6 +194,24 @@ impl LogUpdater {
             warn!(%partition, %error, "this replica cannot follow its leader and keeps trying");
         }
     }
+}
+
+/// The disk merges syncs that overlap. The threads are this job's own, so that producers keep the pool's.
+fn apply_together(updates: &[(Arc<Partition>, LogUpdate)]) -> Vec<OnceLock<AppliedUpdate>> {
+    let (results, next) = (
+        Vec::from_iter(updates.iter().map(|_| OnceLock::new())),
+        AtomicUsize::new(0),
+    );
+    threads::run_on_threads(updates.len().min(SYNCS_AT_ONCE_MAX), || {
+        loop {
+            let index = next.fetch_add(1, Ordering::Relaxed);
+            let Some((partition, update)) = updates.get(index) else {
+                return;
+            };
+            results[index].get_or_init(|| partition.apply_update(update));
+        }
+    });
+    results
 }
 
 async fn apply_on_pool(

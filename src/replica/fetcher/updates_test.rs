@@ -59,7 +59,7 @@ async fn partitions_of_a_response_are_synced_side_by_side() {
     node.stalls.stall("/data".as_ref(), StallingCall::Sync);
     let count_syncs = async {
         let all_hang = async {
-            while node.stalls.hanging() < SYNCS_AT_ONCE_MAX {
+            while node.stalls.hanging() < names.len() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
@@ -69,7 +69,7 @@ async fn partitions_of_a_response_are_synced_side_by_side() {
         hanging
     };
     let ((), hanging) = tokio::join!(replicate(&brokers, &mut updater, fill_all), count_syncs);
-    assert_eq!(hanging, SYNCS_AT_ONCE_MAX);
+    assert_eq!(hanging, names.len());
     for name in &names {
         let log = log_of(node, name);
         assert_eq!((log.log_end_offset(), log.recovery_point()), (2, 2));
