@@ -30,7 +30,7 @@ pub struct Step {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Level {
-    /// A node, a replica or a fresh backup is missing, or clients fail or are blocked now.
+    /// A node, a replica, a fresh backup or records are missing, or clients fail or are blocked now.
     Trouble,
     /// A request has failed, so there may be trouble.
     Unread,

@@ -75,20 +75,21 @@ fn shortened(case: &Case<'_>) -> Vec<Finding> {
         state.is_ok_and(|state| state.replicas.iter().all(|id| nodes.contains(id)))
     };
     let (lost, copied): (Vec<_>, Vec<_>) = partitions.iter().partition(is_everywhere);
-    let finding = |logs: &[(&TopicPartition, &BTreeSet<i32>)], effect: &str| {
+    let finding = |logs: &[(&TopicPartition, &BTreeSet<i32>)], level: Level, effect: &str| {
         let mut nodes = BTreeSet::<i32>::new();
         nodes.extend(logs.iter().flat_map(|(_, nodes)| *nodes));
         let (names, nodes) = (listed(logs.iter().map(|(name, _)| name)), named("broker", nodes));
         let title = format!("The start of {nodes} found logs missing or shorter than they were: {names}.");
-        (!logs.is_empty())
-            .then(|| Finding::new(Kind::LogShortened, Level::Advice, title, effect).since(age_ms))
+        (!logs.is_empty()).then(|| Finding::new(Kind::LogShortened, level, title, effect).since(age_ms))
     };
     let lost = finding(
         &lost,
+        Level::Trouble,
         "No other replica has what they lack. Any such records are lost, and new ones may get their offsets.",
     );
     let copied = finding(
         &copied,
+        Level::Advice,
         "They get the records back if another replica was in sync. Otherwise those are lost.",
     );
     let step = "Find out why: a power loss, a disk from a backup, or deleted files. Send any lost records \
