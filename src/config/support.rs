@@ -263,6 +263,7 @@ pub const ACTED_ON: &[&str] = &[
     "kavka.schema.registry.leader.eligibility",
     "kavka.schema.registry.listener",
     "kavka.schema.registry.topic",
+    "kavka.durable.acks.enable",
     "kavka.fast.failover.enable",
     "kavka.log.min.free.bytes",
     "kavka.log.scrub.interval.ms",

@@ -98,7 +98,8 @@ fn defaults(nodes: usize) -> BTreeMap<String, String> {
         // A broker cannot register without a majority of the nodes, and a test may take long to start those.
         ("initial.broker.registration.timeout.ms", 3_600_000),
     ];
-    settings
-        .map(|(key, value)| (key.to_owned(), value.to_string()))
-        .into()
+    let mut defaults = BTreeMap::from(settings.map(|(key, value)| (key.to_owned(), value.to_string())));
+    // No test outlives a power loss, so none should wait for the disk.
+    defaults.insert("kavka.durable.acks.enable".to_owned(), "false".to_owned());
+    defaults
 }

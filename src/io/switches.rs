@@ -17,6 +17,14 @@ pub enum Rule {
     TellHolesFromGaps,
     /// A broker that has handed over lets the new leaders check its uncommitted records before it stops.
     MatchBeforeShutdown,
+    /// A leader journals all that precedes a record too, such as what it has inherited.
+    JournalAllBefore,
+    /// A truncation or a compaction voids the log's entries in the journal.
+    VoidJournal,
+    /// A new leader commits what it has inherited only once that is durable.
+    SyncInherited,
+    /// A replica is removed only once the leader that stays has a durable log.
+    KeepDurableCopy,
     /// A node weighs its wall clock against its monotonic clock and the clocks of the others.
     DoubtClock,
     /// A share fetch ends with its connection, and its records count only once its answer is written.

@@ -80,6 +80,11 @@ pub fn change_of_summary(image: &MetadataImage, id: i32, sent: Option<&[u8]>) ->
     change(image, &format!("{SUMMARY_PREFIX}{id}"), summary)
 }
 
+/// False for a broker of Apache Kafka, or of kavka 0.3.0 and before.
+pub fn has_summary(image: &MetadataImage, id: i32) -> bool {
+    all(image).contains_key(&format!("{SUMMARY_PREFIX}{id}"))
+}
+
 /// Each broker's id with its summary. Those of unregistered brokers are among them.
 pub fn summaries(image: &MetadataImage) -> impl Iterator<Item = (i32, &str)> {
     let from_first = all(image).range(SUMMARY_PREFIX.to_owned()..);

@@ -72,6 +72,17 @@ pub struct PartitionRegistration {
     pub partition_epoch: i32,
 }
 
+/// True if the replicas that a reassignment keeps are in sync, as far as its end needs that.
+#[doc(hidden)]
+pub fn is_reassignment_due(replicas: &[i32], isr: &[i32], adding: &[i32], removing: &[i32]) -> bool {
+    let mut staying = replicas.iter().filter(|id| !removing.contains(id));
+    let is_in_sync = |id: &i32| isr.contains(id) && !removing.contains(id);
+    let would_be_empty = !removing.is_empty() && !staying.clone().any(is_in_sync);
+    // If the replication factor falls, all replicas that stay must be in sync, not only the added ones.
+    let shrinks_too_early = adding.len() < removing.len() && !staying.all(is_in_sync);
+    !would_be_empty && !shrinks_too_early && adding.iter().all(is_in_sync)
+}
+
 impl PartitionRegistration {
     pub fn has_leader(&self) -> bool {
         self.leader != NO_LEADER

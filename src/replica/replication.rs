@@ -199,6 +199,7 @@ impl ReplicaManager {
         if !can_withdraw || followers == SilentFollowers::AreToBlame {
             partition.shrink_isr_if_followers_lag();
         }
+        partition.confirm_removal();
         let is_unreachable = followers == SilentFollowers::MustShowLife;
         if can_withdraw
             && let Some(action) =

@@ -67,6 +67,7 @@ impl DynamicConfigPublisher {
             .set_producer_id_expiration_ms(now.producer_id_expiration_ms);
         self.log_manager
             .set_recovery_threads(now.num_recovery_threads_per_data_dir);
+        self.log_manager.set_durable_acks(now.kavka_durable_acks_enable);
         self.log_manager.set_cordoned_log_dirs(now.cordoned_log_dirs());
         if let Ok(interval_ms) = now.get("group.streams.assignment.interval.ms") {
             self.group_coordinator

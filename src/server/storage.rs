@@ -68,6 +68,7 @@ impl Storage {
         }
         let logs = Arc::new(opened?);
         logs.set_cordoned_log_dirs(config.cordoned_log_dirs());
+        logs.set_durable_acks(config.kavka_durable_acks_enable);
         logs.set_min_free_bytes(config.kavka_log_min_free_bytes.unsigned_abs());
         Ok(Self {
             identities,

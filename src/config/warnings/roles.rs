@@ -38,6 +38,7 @@ const BROKER_KEY_STARTS: &[&str] = &[
     "fetch.",
     "follower.",
     "group.",
+    "kavka.durable.",
     "kavka.log.scrub.",
     "kavka.remote.cache.",
     "log.clean",

@@ -68,6 +68,7 @@ impl ControllerState {
         let built = self.change_partition((topic, index, partition), BrokerChange::None, |builder| {
             builder
                 .election(self.allowed_election(topic))
+                .proposed_by_leader()
                 .target_isr(isr)
                 .target_leader_recovery_state(recovery_state)
         });

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::partition_change::{Election, PartitionChangeBuilder, PartitionChangeContext};
 use crate::state::ControllerState;
-use kavka_metadata::{BrokerRegistration, PartitionRegistration, TopicImage};
+use kavka_metadata::{BrokerRegistration, PartitionRegistration, TopicImage, notes};
 use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use kavka_protocol::records::metadata::{
     BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord,
@@ -128,6 +128,7 @@ impl ControllerState {
         let context = PartitionChangeContext {
             is_acceptable_leader: &is_acceptable_leader,
             default_directory: &|id| self.default_directory(id),
+            confirms_removals: &|id| notes::has_summary(self.image(), id),
             metadata_version: self.metadata_version(),
             min_isr: self.effective_min_isr(topic),
             elr_enabled: self.image().features.is_elr_enabled(),

@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use super::log_reports::LogVerdict;
 use kavka_collections::stable_sort::CollectByInsert;
-use kavka_metadata::partition::{NO_LEADER, NO_LEADER_CHANGE, NO_RECOVERY_STATE_CHANGE};
+use kavka_metadata::partition::{NO_LEADER, NO_LEADER_CHANGE, NO_RECOVERY_STATE_CHANGE, is_reassignment_due};
 use kavka_metadata::{LeaderRecoveryState, MetadataVersion, PartitionRegistration};
 use kavka_protocol::records::metadata::PartitionChangeRecord;
 
@@ -51,6 +51,9 @@ pub struct PartitionChangeBuilder<'a> {
     /// `Some` if this partition's logs can be compared, even while no replica has won. With `None`, the
     /// election is Apache Kafka's.
     log_verdict: Option<LogVerdict>,
+    is_proposed_by_leader: bool,
+    /// The replicas that stay and are in sync, if a reassignment only waits for one of them to lead.
+    successors: Vec<i32>,
 }
 
 pub struct PartitionChangeContext<'a> {
@@ -58,6 +61,8 @@ pub struct PartitionChangeContext<'a> {
     pub is_acceptable_leader: &'a dyn Fn(i32) -> bool,
     /// The directory that a new replica gets on a broker.
     pub default_directory: &'a dyn Fn(i32) -> Uuid,
+    /// False for Apache Kafka and older versions of kavka, whose reassignments end without the leader's word.
+    pub confirms_removals: &'a dyn Fn(i32) -> bool,
     pub metadata_version: MetadataVersion,
     pub min_isr: usize,
     pub elr_enabled: bool,
@@ -84,6 +89,8 @@ impl<'a> PartitionChangeBuilder<'a> {
             unclean_shutdown_replicas: Vec::new(),
             target_directory: None,
             log_verdict: None,
+            is_proposed_by_leader: false,
+            successors: Vec::new(),
             partition,
         }
     }
@@ -97,6 +104,11 @@ impl<'a> PartitionChangeBuilder<'a> {
         self.target_replicas = replicas;
         self.target_adding = adding;
         self.target_removing = removing;
+        self
+    }
+
+    pub fn proposed_by_leader(mut self) -> Self {
+        self.is_proposed_by_leader = true;
         self
     }
 
@@ -215,14 +227,18 @@ impl<'a> PartitionChangeBuilder<'a> {
                 .filter(|id| !self.target_removing.contains(id))
                 .collect()
         };
+        let (adding, removing) = (&self.target_adding, &self.target_removing);
+        if !is_reassignment_due(&self.target_replicas, &self.target_isr, adding, removing) {
+            return;
+        }
         let isr = without_removing(&self.target_isr);
         let replicas = without_removing(&self.target_replicas);
-        let are_in_sync = |wanted: &[i32]| wanted.iter().all(|id| isr.contains(id));
-        let would_be_empty = !self.target_removing.is_empty() && (isr.is_empty() || replicas.is_empty());
-        // If the replication factor falls, all replicas that stay must be in sync, not only the added ones.
-        let shrinks_too_early =
-            self.target_adding.len() < self.target_removing.len() && !are_in_sync(&replicas);
-        if would_be_empty || !are_in_sync(&self.target_adding) || shrinks_too_early {
+        // A replica that is removed may have the only durable copy of a record. So the leadership first goes
+        // to one that stays, which proposes an ISR once its own log is durable.
+        let is_confirmed = self.is_proposed_by_leader && isr.contains(&self.partition.leader);
+        if !removing.is_empty() && !is_confirmed && isr.iter().all(|id| (self.context.confirms_removals)(*id))
+        {
+            self.successors = isr;
             return;
         }
         self.target_isr = isr;
@@ -302,11 +318,12 @@ impl<'a> PartitionChangeBuilder<'a> {
         {
             return Some(preferred);
         }
-        if self.is_valid_new_leader(self.partition.leader) {
-            return Some(self.partition.leader);
-        }
-        let mut replicas = self.target_replicas.iter().copied();
-        replicas.find(|id| self.is_valid_new_leader(*id))
+        let candidates = [self.partition.leader]
+            .into_iter()
+            .chain(self.target_replicas.iter().copied());
+        let mut candidates = candidates.filter(|id| self.is_valid_new_leader(*id));
+        let successor = candidates.clone().find(|id| self.successors.contains(id));
+        successor.or_else(|| candidates.next())
     }
 
     /// A leader that is not known to have all committed records. The winner of a comparison and the last

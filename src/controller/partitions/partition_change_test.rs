@@ -51,6 +51,7 @@ impl Case {
             PartitionChangeContext {
                 is_acceptable_leader: &is_acceptable_leader,
                 default_directory: &|_| Uuid::from_u128(1),
+                confirms_removals: &|_| false,
                 metadata_version: MetadataVersion(self.version),
                 min_isr: self.min_isr,
                 elr_enabled: self.elr,

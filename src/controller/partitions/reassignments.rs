@@ -1,7 +1,7 @@
 //! AlterPartitionReassignments and ListPartitionReassignments: moving replicas between brokers (KIP-455).
 //!
-//! Pure. While a partition moves, it has both its old and its new replicas. The move ends in the partition
-//! change that brings the last new replica into the ISR (see `partition_change.rs`).
+//! Pure. While a partition moves, it has both its old and its new replicas. The move ends once the
+//! last new replica is in the ISR, and a replica that stays is the leader (see `partition_change.rs`).
 
 use super::elect_leaders::name_in_message;
 use super::elections::{BrokerChange, PartitionRef, PendingChanges};
@@ -129,6 +129,16 @@ impl ControllerState {
         let election = self.allowed_election(topic);
         let replicas = without(&partition.replicas, &partition.adding_replicas);
         let mut isr = without(&partition.isr, &partition.adding_replicas);
+        // A new replica that leads has the only durable copy of what it has acknowledged. So it goes as in any
+        // other move, unless that would have to wait for an old replica.
+        if partition.adding_replicas.contains(&partition.leader)
+            && !isr.is_empty()
+            && isr.len() == replicas.len()
+        {
+            let target = Vec::from_iter(replicas.iter().copied().map(BrokerId));
+            let may_change_factor = true;
+            return self.reassign((topic, index, partition), &target, may_change_factor);
+        }
         if isr.is_empty() {
             let Some(first) = replicas.first() else {
                 return invalid("Invalid replica assignment: addingReplicas contains all replicas.");

@@ -66,6 +66,8 @@ pub struct LogContext {
     pub(crate) boot_id: Option<String>,
     pub max_transaction_timeout_ms: i32,
     pub producer_id_expiration_ms: AtomicI32,
+    /// `kavka.durable.acks.enable`
+    pub(crate) has_durable_acks: AtomicBool,
     /// Whether any of `log.dirs` was full at the last check.
     pub is_any_log_dir_full: AtomicBool,
     /// It is set before the logs are loaded, if the node has tiered storage.
@@ -99,6 +101,7 @@ impl LogContext {
             clock,
             max_transaction_timeout_ms: config.max_transaction_timeout_ms,
             producer_id_expiration_ms: AtomicI32::new(config.producer_id_expiration_ms),
+            has_durable_acks: AtomicBool::new(false),
             is_any_log_dir_full: AtomicBool::new(false),
             tier_policies: OnceLock::new(),
             own_limits: OnceLock::new(),
@@ -130,6 +133,10 @@ impl LogContext {
             && !is_internal(topic)
             && topic != REMOTE_LOG_METADATA_TOPIC
             && self.own_limits.get().is_some_and(|has_own| has_own(topic))
+    }
+
+    pub(crate) fn has_durable_acks(&self) -> bool {
+        self.has_durable_acks.load(Ordering::Relaxed)
     }
 
     pub fn has_tiers(&self) -> bool {

@@ -36,6 +36,7 @@ use self::unsynced::Unsynced;
 use super::checkpoint::{PartitionOffsets, format_offsets, parse_offsets};
 use super::error::is_unreadable;
 use super::segment::batch_scanner::ScanError;
+use super::unified_log::durable::lanes::Lanes;
 use super::{LogDirFailureListener, LogError};
 use kavka_io::disk::{Disk, OpenMode};
 use kavka_telemetry::{error, warn};
@@ -75,6 +76,7 @@ pub struct LogDir {
     pub deferred: DeferredWork,
     /// A file by which the next start knows that even the unflushed records have survived in the page cache.
     pub boot_marker: BootMarker,
+    pub(crate) lanes: Lanes,
 }
 
 impl fmt::Debug for LogDir {
@@ -99,11 +101,16 @@ impl LogDir {
             cleaner_checkpoint: Mutex::default(),
             topic_ids: Mutex::default(),
             deferred: DeferredWork::default(),
+            lanes: Lanes::default(),
         })
     }
 
     pub fn path(&self) -> &Arc<Path> {
         &self.path
+    }
+
+    pub(crate) fn disk(&self) -> &dyn Disk {
+        &*self.disk
     }
 
     pub fn is_online(&self) -> bool {

@@ -77,6 +77,7 @@ impl DirCheckpoints {
             high_watermark: offset_in(&self.high_watermarks),
             is_intact: dir.dir.boot_marker.was_found(),
             is_only_copy,
+            journaled_end: 0,
         }
     }
 }
@@ -200,8 +201,8 @@ impl LogManager {
 
     /// Adds one directory's logs to `loaded`. Returns the partitions that its checkpoints mention.
     ///
-    /// It removes the mark of a clean shutdown, finishes the swaps of logs that were fetched anew, reads the
-    /// checkpoints, and then loads the folders.
+    /// It removes the mark of a clean shutdown, replays the journal, finishes the swaps of logs that were
+    /// fetched anew, reads the checkpoints, and then loads the folders.
     fn load_dir(
         &self,
         dir: &Arc<ManagedDir>,
@@ -213,6 +214,7 @@ impl LogManager {
             // From here on, a crash must not look like a clean shutdown.
             dir.dir.remove_durably(CLEAN_SHUTDOWN)?;
         }
+        let journaled_ends = dir.dir.replay_journal()?;
         self.finish_interrupted_replacements(dir)?;
         let checkpoints = DirCheckpoints::read(dir)?;
         let folders = self.list_folders(dir)?;
@@ -237,7 +239,8 @@ impl LogManager {
                     return Err(LogError::ShuttingDown);
                 }
                 let is_only_copy = self.only_copies.lock().contains(&folder.topic_partition);
-                let offsets = checkpoints.offsets_of(folder, dir, is_checkpoint_lost, is_only_copy);
+                let mut offsets = checkpoints.offsets_of(folder, dir, is_checkpoint_lost, is_only_copy);
+                offsets.journaled_end = journaled_ends.get(&folder.name).copied().unwrap_or(0);
                 let config = config_of(&folder.topic_partition.topic);
                 self.load_folder(dir, folder, offsets, config, standing_of, loaded)?;
                 remaining.finish_one();
@@ -314,7 +317,7 @@ impl LogManager {
             }
             LogStanding::Unknown => return self.keep_as_stray(&log),
         }
-        let had_reached = offsets.recovery_point.max(offsets.high_watermark);
+        let had_reached = (offsets.recovery_point.max(offsets.high_watermark)).max(offsets.journaled_end);
         if log.log_end_offset() < had_reached {
             let finding = format!("the log no longer reaches offset {had_reached}");
             self.note_missing_records(&folder.topic_partition, &finding);

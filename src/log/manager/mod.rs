@@ -541,6 +541,12 @@ impl LogManager {
             .store(producer_id_expiration_ms, Ordering::Relaxed);
     }
 
+    /// Sets `kavka.durable.acks.enable`. It is off until this is called.
+    #[doc(hidden)]
+    pub fn set_durable_acks(&self, is_enabled: bool) {
+        self.context.has_durable_acks.store(is_enabled, Ordering::Relaxed);
+    }
+
     pub fn update_topic_config(&self, topic: &str, config: LogConfig) {
         for log in self.logs_of(topic) {
             log.update_config(config.clone());
@@ -633,7 +639,7 @@ impl LogManager {
 }
 
 /// Calls `work` for every item on up to `threads` threads, and returns the first error.
-fn in_parallel<T: Sync>(
+pub(crate) fn in_parallel<T: Sync>(
     items: &[T],
     threads: usize,
     work: impl Fn(&T) -> Result<(), LogError> + Sync,

@@ -38,6 +38,7 @@ impl LogManager {
         dir.dir.sync_deletions()?;
         self.store_deleted_topics(dir);
         self.close_logs(dir)?;
+        dir.dir.lanes.remove_journal(&dir.dir)?;
         let is_loaded = dir.loaded.load(Ordering::Acquire);
         if is_loaded {
             dir.write_checkpoints(&self.logs)?;

@@ -51,6 +51,9 @@ pub struct ValidatedAppend {
     /// The bytes as they came.
     pub records: Bytes,
     pub origin: AppendOrigin,
+    /// True with `acks=all`. The high watermark then passes the batch only once it is durable.
+    #[doc(hidden)]
+    pub must_be_durable: bool,
     outcome: Result<ValidatedRecords, ValidationError>,
 }
 
@@ -119,6 +122,7 @@ impl UnifiedLog {
             outcome: validator::validate(records, 0, &config, now_ms, origin),
             records: records.clone(),
             origin,
+            must_be_durable: false,
         };
         let info = self.append_validated(batch, leader_epoch, now_ms, check)?;
         self.flush_if_due()?;
@@ -139,6 +143,7 @@ impl UnifiedLog {
             outcome: validator::validate_within(&records, 0, config, now_ms, origin, allowance),
             records,
             origin,
+            must_be_durable: false,
         }
     }
 
@@ -149,6 +154,7 @@ impl UnifiedLog {
         ValidatedAppend {
             records,
             origin,
+            must_be_durable,
             mut outcome,
         }: ValidatedAppend,
         leader_epoch: i32,
@@ -187,7 +193,9 @@ impl UnifiedLog {
         let batches = [(header, validated.records)];
         let [(_, bytes)] = &batches;
         let parts = [&prefix[..], &bytes[PREFIX_BYTES..header.size_in_bytes()]];
-        self.append(&mut writer, &batches, &parts, (origin, check), now_ms, &mut info)?;
+        // The retry of a batch may ask for other acks than its first copy did.
+        let rules = (origin, check, must_be_durable || header.has_producer_id());
+        self.append(&mut writer, &batches, &parts, rules, now_ms, &mut info)?;
         Ok(info)
     }
 
@@ -264,7 +272,9 @@ impl UnifiedLog {
         let parts = [&records[..info.valid_bytes]];
         let now_ms = self.files.context.clock.now_ms();
         let check = TransactionCheck::default();
-        self.append(&mut writer, &batches, &parts, (origin, &check), now_ms, &mut info)?;
+        let must_be_durable = false;
+        let rules = (origin, &check, must_be_durable);
+        self.append(&mut writer, &batches, &parts, rules, now_ms, &mut info)?;
         drop(writer);
         self.flush_if_due()?;
         Ok(info)
@@ -350,7 +360,7 @@ impl UnifiedLog {
         writer: &mut WriterState,
         batches: &[AppendedBatch],
         parts: &[&[u8]],
-        (origin, check): (AppendOrigin, &TransactionCheck),
+        (origin, check, must_be_durable): (AppendOrigin, &TransactionCheck, bool),
         now_ms: i64,
         info: &mut LogAppendInfo,
     ) -> Result<(), LogError> {
@@ -396,7 +406,15 @@ impl UnifiedLog {
             }
         }
         info.log_end_offset = info.last_offset + 1;
+        let must_be_durable = must_be_durable && self.files.context.has_durable_acks();
+        if must_be_durable {
+            self.require_durable_append(info.log_end_offset);
+        }
         self.publish_log_end(info.log_end_offset, &segment);
+        // With `flush.messages=1`, the caller's flush raises the durable end.
+        if must_be_durable && self.setting(|config| config.flush_messages > 1) {
+            self.enter_lane();
+        }
         self.apply_producers(writer, &changes, info.log_end_offset, &segment)
     }
 

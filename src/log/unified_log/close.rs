@@ -103,6 +103,7 @@ impl UnifiedLog {
         }
         self.recovery_point
             .store(self.log_end_offset(), Ordering::Release);
+        self.remove_mark()?;
         self.write_inventory(writer)
     }
 

@@ -16,7 +16,7 @@ use crate::checkpoint::{LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA};
 use crate::dirs::partition_files::FileKind;
 use crate::error::unless_disk_full;
 use crate::segment::{LogSegment, floor_segment};
-use crate::{LogError, UnifiedLog};
+use crate::{LogError, LogOffsetMetadata, UnifiedLog};
 use kavka_io::disk::OpenMode;
 
 /// How often a flush tries to write the leader epochs without holding the `writer` lock.
@@ -77,7 +77,8 @@ impl UnifiedLog {
         }
         let mut writer = self.lock_open()?;
         let (truncations, segments) = (self.truncations(), self.segments());
-        let mut offset = offset.min(self.log_end_offset());
+        let log_end = self.log_end.load();
+        let mut offset = offset.min(log_end.message_offset);
         // A full disk may refuse a file that a recovery can rebuild. `unless_disk_full` then returns false:
         // the flush goes on, but the recovery point stays where it is.
         let mut is_complete = unless_disk_full(self.sync_small_files(&mut writer))?;
@@ -90,6 +91,10 @@ impl UnifiedLog {
             is_complete &= is_flushed;
         }
         self.sync_names()?;
+        match offset == log_end.message_offset {
+            true => self.on_synced(log_end, truncations),
+            false => self.on_synced(LogOffsetMetadata::offset_only(offset), truncations),
+        }
 
         let _writer = self.writer.lock();
         // If the active segment was closed by a roll meanwhile, its indexes are not durable yet. So the

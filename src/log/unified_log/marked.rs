@@ -144,7 +144,12 @@ impl UnifiedLog {
         if info.first_offset > self.log_end_offset() {
             self.roll_at(writer, info.first_offset, RollSnapshot::Required)?;
         }
-        let checks = (AppendOrigin::Replication, &TransactionCheck::default());
+        let must_be_durable = true;
+        let checks = (
+            AppendOrigin::Replication,
+            &TransactionCheck::default(),
+            must_be_durable,
+        );
         let appended = self.append(writer, run, &parts, checks, self.files.now_ms(), &mut info);
         // A failed write must not leave the log end below the active segment.
         if info.first_offset > self.log_end_offset() {

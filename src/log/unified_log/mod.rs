@@ -7,7 +7,8 @@
 //!       v       <=      v       <=      v         <=         v         <=        v
 //!       [ deleted later ][ consumers (read_committed) ][ read_uncommitted ][ replicas ]
 //!
-//!  recovery_point <= log_end: everything below it is durable; a start after a crash checks the rest.
+//!  recovery_point <= log_end: everything below it is flushed; a start after a crash checks the rest.
+//!  recovery_point <= durable end <= log_end: a power loss takes no record below it (`durable/`).
 //! ```
 //!
 //! | offset | raised by (a truncation can lower each of them) |
@@ -50,6 +51,7 @@ mod checking;
 mod close;
 pub(super) mod copy;
 mod duplicates;
+pub(super) mod durable;
 pub(super) mod epochs;
 mod flush;
 mod gaps;
@@ -80,6 +82,7 @@ use kavka_io::clock::AtomicMonotonicMs;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use uuid::Uuid;
 
+use self::durable::Durability;
 use self::epochs::EpochFile;
 use self::published::Published;
 use self::settings::PartitionSettings;
@@ -137,6 +140,7 @@ pub struct UnifiedLog {
     /// What the log has been told about its part in remote storage.
     tiers: TierState,
     recovery_point: AtomicI64,
+    durability: Durability,
     last_flush_ms: AtomicMonotonicMs,
     /// See `set_cleaning_end`.
     cleaning_end: AtomicI64,
@@ -201,6 +205,7 @@ impl UnifiedLog {
             first_unstable: Published::new(None),
             log_start_offset: AtomicI64::new(loaded.offsets.start),
             recovery_point: AtomicI64::new(loaded.recovery_point),
+            durability: Durability::new(loaded.recovery_point),
             last_flush_ms: AtomicMonotonicMs::new(monotonic_ms),
             cleaning_end: AtomicI64::new(0),
             epochs: RwLock::new(loaded.epochs),
@@ -330,6 +335,9 @@ impl UnifiedLog {
     /// as a sign of progress: a caller that keeps seeing the same ones has found a stalled disk. This never
     /// waits itself.
     pub fn write_in_progress(&self) -> Option<[i64; 3]> {
+        if let Some(progress) = self.progress_of_lanes() {
+            return Some([progress; 3]);
+        }
         let is_syncing_append = self.flushing.is_locked() && self.syncs_appends();
         (self.writer.is_locked() || self.preparing.is_locked() || is_syncing_append).then(|| {
             [

@@ -110,6 +110,7 @@ impl UnifiedLog {
         if let Some(end_offset) = old.last().and_then(|last| self.end_offset_of(last)) {
             self.mark_before_swap(cleaned, end_offset)?;
         }
+        self.leave_journal(old.last().map_or(0, |last| last.base_offset()))?;
         self.discard_inventory()?;
         files.sync_folder()?;
         // The settings may have changed during the syncs, and there is no way back after the next step.

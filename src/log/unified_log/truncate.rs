@@ -249,6 +249,7 @@ impl UnifiedLog {
             self.files.remove_start_note()?;
         }
         self.truncations.fetch_add(1, Ordering::AcqRel);
+        self.lower_durable_end(offset)?;
         self.tiers.end.fetch_min(offset, Ordering::AcqRel);
         let old_start = self.log_start_offset.swap(log_start_offset, Ordering::AcqRel);
         let old_recovery_point = self.recovery_point.fetch_min(offset, Ordering::AcqRel);

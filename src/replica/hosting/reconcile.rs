@@ -303,7 +303,7 @@ impl ReplicaManager {
                 // later batch of their producers overtake them.
                 let mut early_batches = self.early_batches.lock();
                 *partition.refused_batches.lock() = early_batches.take(partition.id());
-                self.insert_hosted(name, HostedPartition::Online(Arc::new(partition)));
+                self.insert_hosted(name, HostedPartition::Online(partition));
             }
             Err(error) if error.is_no_space() => {
                 debug!(partition = %name, %error, "the log is created when the disk has space");

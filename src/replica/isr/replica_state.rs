@@ -21,7 +21,7 @@ use crate::ReplicaError;
 use crate::sessions::idle_fetches::{IdleFetches, IdleFetchesGuard, LastRequestTime};
 use kavka_io::clock::MonotonicMs;
 use kavka_log::LogOffsetMetadata;
-use kavka_metadata::partition::directory_id;
+use kavka_metadata::partition::{directory_id, is_reassignment_due};
 use kavka_metadata::{ClusterImage, NO_LEADER, PartitionRegistration};
 
 /// Fetch requests before version 15 do not carry the follower's broker epoch.
@@ -468,6 +468,26 @@ impl PartitionState {
         }
         let isr: Vec<i32> = self.isr.iter().copied().filter(stays).collect();
         Some(self.propose(&isr))
+    }
+
+    /// True if a reassignment lacks only the word of this leader, which stays, that its log is durable.
+    pub(crate) fn awaits_removal(&self) -> bool {
+        let PartitionRegistration {
+            replicas,
+            adding_replicas: adding,
+            removing_replicas: removing,
+            leader,
+            ..
+        } = &*self.registration;
+        self.is_leader()
+            && !removing.is_empty()
+            && !removing.contains(leader)
+            && is_reassignment_due(replicas, &self.isr, adding, removing)
+    }
+
+    /// Any proposal gives the controller that word, so this one leaves the ISR as it is.
+    pub(crate) fn propose_removal(&mut self) -> Option<IsrProposal> {
+        (self.pending.is_none() && self.awaits_removal()).then(|| self.propose(&self.isr.clone()))
     }
 
     fn propose(&mut self, isr: &[i32]) -> IsrProposal {

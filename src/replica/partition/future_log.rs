@@ -155,6 +155,8 @@ impl Partition {
         *self.mirror.lock() = None;
         self.state().forget_file_positions();
         self.waiters.on_state_change();
+        // The copy is flushed, and the old log no longer tells when its own records are durable.
+        self.raise_and_announce_high_watermark();
     }
 }
 

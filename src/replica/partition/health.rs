@@ -36,7 +36,9 @@ impl Partition {
         let log = self.log.load();
         let is_watched = {
             let state = self.state();
-            state.has_follower_to_watch(log.log_end_offset()) || state.is_withdrawn(self.context.node_id)
+            state.has_follower_to_watch(log.log_end_offset())
+                || state.is_withdrawn(self.context.node_id)
+                || state.awaits_removal()
         };
         let is_writing = || log.write_in_progress().is_some();
         let is_handing_over = || !self.handover.lock().is_at_rest();

@@ -126,7 +126,7 @@ impl Partition {
     fn write_as_leader(
         &self,
         log: &UnifiedLog,
-        batch: ValidatedAppend,
+        mut batch: ValidatedAppend,
         required_acks: i16,
         expected_epoch: Option<i32>,
         now_ms: i64,
@@ -154,6 +154,7 @@ impl Partition {
                 .map_err(|error| refuse(error.into()))?;
         }
         let converted = batch.converted_records();
+        batch.must_be_durable = required_acks == ACKS_ALL;
         let appended = log.append_validated(batch, leader_epoch, now_ms, check);
         if let Err(error) = &appended {
             self.on_append_failure(error);
@@ -294,7 +295,7 @@ impl Partition {
     /// Returns the new high watermark if it moved. The caller holds `role`.
     fn raise_high_watermark(&self) -> Option<i64> {
         let log = self.log.load();
-        let end = self.unsynced.limit(log.log_end_offset_metadata());
+        let end = self.unsynced.limit(log.committable_end());
         // After a failed sync the directory is offline, but the partition stops only later. The append is no
         // longer in `unsynced`, so only this keeps the high watermark from passing it.
         if log.syncs_appends() && !log.log_dir().is_online() {
@@ -346,7 +347,9 @@ impl Partition {
 
     pub(crate) fn shrink_isr_if_followers_lag(&self) {
         let mut state = self.state();
-        if let Some(proposal) = state.propose_shrink(self.log.load().log_end_offset(), self.context.now_ms())
+        if self.may_propose(&state)
+            && let Some(proposal) =
+                state.propose_shrink(self.log.load().log_end_offset(), self.context.now_ms())
         {
             self.context.submit_proposal(self.id.key(), proposal);
         }

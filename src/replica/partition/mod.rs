@@ -7,6 +7,7 @@
 //! | `leader` | appends, the high watermark, changes of the ISR, DeleteRecords |
 //! | `copies` | the copy appends of `kavka mirror`, and their tickets |
 //! | `unsynced_appends` | keeps the high watermark below what `flush.messages` has yet to sync |
+//! | `durable` | has inherited records made durable, and tells the controller so before a replica goes |
 //! | `refused_batches` | answers the batches that were in flight behind a refused one |
 //! | `read` | Fetch, for consumers and followers |
 //! | `cold_fetch` | keeps a Fetch from waiting for the disk where others would wait with it |
@@ -41,6 +42,7 @@ mod cold_fetch;
 mod confirmation;
 pub(crate) mod copies;
 mod damage;
+mod durable;
 mod follower;
 mod future_log;
 mod health;
@@ -56,7 +58,7 @@ mod tiered_duplicates;
 mod unsynced_appends;
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -142,15 +144,17 @@ pub struct Partition {
     is_throttled_as_follower: AtomicBool,
     topic_traffic: Arc<ClientTraffic>,
     pub(crate) waiters: Arc<WaitList>,
+    weak: Weak<Partition>,
 }
 
 impl Partition {
-    pub(crate) fn new(topic_id: Uuid, log: Arc<UnifiedLog>, context: Arc<ReplicationContext>) -> Self {
+    pub(crate) fn new(topic_id: Uuid, log: Arc<UnifiedLog>, context: Arc<ReplicationContext>) -> Arc<Self> {
         let topic_partition = log.topic_partition().clone();
         log.set_follower(true);
         let waiters = Arc::<WaitList>::default();
         log.set_offset_listener(waiters.clone());
-        let partition = Self {
+        let partition = Arc::new_cyclic(|weak| Self {
+            weak: weak.clone(),
             updating: Mutex::new(Following::new(&log)),
             topic_traffic: context.counters.of_topic(&topic_partition.topic),
             id: TopicIdPartition {
@@ -178,7 +182,8 @@ impl Partition {
             is_throttled_as_follower: AtomicBool::default(),
             waiters,
             context,
-        };
+        });
+        partition.log().set_durable_end_listener(partition.weak.clone());
         partition.update_throttles(&partition.log().config());
         partition
     }
@@ -207,6 +212,7 @@ impl Partition {
     /// Puts another log in the place of the present one. The caller reports the change to `waiters`.
     fn swap_log(&self, log: Arc<UnifiedLog>) {
         log.set_offset_listener(self.waiters.clone());
+        log.set_durable_end_listener(self.weak.clone());
         self.log.store(log);
     }
 
@@ -337,10 +343,12 @@ impl Partition {
             log.maybe_assign_epoch_start_offset(registration.leader_epoch, log.log_end_offset())?;
         }
         self.has_led.store(true, Ordering::Relaxed);
+        self.secure_inherited_records(&log, registration);
         self.change_state(|state| state.lead(registration, log.log_end_offset(), self.context.now_ms()));
         // The followers that held the watermarks back may have left.
         self.raise_and_announce_high_watermark();
         self.announce_low_watermark();
+        self.confirm_removal();
         Ok(())
     }
 

@@ -325,7 +325,9 @@ impl Partition {
             is_stuck = follower.record_delivery();
         }
         let high_watermark = self.log.load().high_watermark();
-        if let Some(proposal) = state.propose_expansion(params.replica_id, high_watermark, &image.cluster) {
+        if self.may_propose(&state)
+            && let Some(proposal) = state.propose_expansion(params.replica_id, high_watermark, &image.cluster)
+        {
             self.context.submit_proposal(self.id.key(), proposal);
         }
         drop(state);

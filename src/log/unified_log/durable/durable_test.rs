@@ -1,0 +1,240 @@
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use uuid::Uuid;
+
+use super::journal::JOURNAL;
+use super::*;
+use crate::log_manager_test::{TestClock, batch, config_with, open_manager};
+use crate::{AppendOrigin, FetchIsolation, LogManager, TopicPartition, TransactionCheck};
+use kavka_io::disk::Disk;
+use kavka_io::sim_disk::{SimDisk, SimOperation};
+use kavka_record::effort::Allowance;
+
+const NOW: i64 = 1_700_000_000_000;
+const DIR: &str = "/logs";
+
+fn wait_until(condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !condition() {
+        assert!(Instant::now() < deadline, "a lane hangs");
+        std::thread::yield_now();
+    }
+}
+
+struct Broker {
+    disk: SimDisk,
+    manager: LogManager,
+}
+
+impl Broker {
+    fn start(disk: SimDisk) -> Self {
+        // The clock seeds the names of deleted folders, which must differ from those of earlier starts.
+        let clock = TestClock::at(NOW + disk.changes() as i64);
+        let manager = open_manager(Arc::new(disk.clone()), clock, &[DIR.into()]);
+        manager.load_logs(&|_| config_with(&[]), &|_| false).unwrap();
+        manager.set_durable_acks(true);
+        Self { disk, manager }
+    }
+
+    fn log(&self, index: i32) -> Arc<UnifiedLog> {
+        let (name, id) = (TopicPartition::new("t", index), Uuid::from_u128(7));
+        self.manager
+            .get_or_create(&name, Some(id), config_with(&[]))
+            .unwrap()
+    }
+
+    /// Nothing more gets onto the disk, and no thread of the broker works on it afterwards.
+    fn kill(self) -> SimDisk {
+        let Self { disk, manager } = self;
+        let dir = Arc::downgrade(&manager.dirs[0].dir);
+        disk.fail_from(SimOperation::AnyChange, 0, io::ErrorKind::Other);
+        drop(manager);
+        wait_until(|| dir.strong_count() == 0);
+        disk.heal();
+        disk.crash_process();
+        disk
+    }
+
+    fn lose_power(self, seed: u64) -> Self {
+        let disk = self.kill();
+        disk.lose_power(seed);
+        Self::start(disk)
+    }
+}
+
+fn append(log: &UnifiedLog, bytes: usize, must_be_durable: bool) {
+    let records = batch(
+        1,
+        bytes,
+        NOW + log.log_end_offset() + log.truncations() as i64 * 1000,
+    );
+    let mut batch = log.validate(records, AppendOrigin::Client, NOW, &Allowance::unlimited());
+    batch.must_be_durable = must_be_durable;
+    log.append_validated(batch, 0, NOW, &TransactionCheck::default())
+        .unwrap();
+}
+
+fn wait_until_durable(log: &UnifiedLog) {
+    wait_until(|| !log.durability.state.lock().is_in_lane && !log.durability.is_behind());
+}
+
+fn acknowledge(log: &UnifiedLog, bytes: usize) {
+    append(log, bytes, true);
+    wait_until_durable(log);
+}
+
+/// One for each offset.
+fn batches_of(log: &UnifiedLog) -> Vec<bytes::Bytes> {
+    let read = |offset| log.read_bytes(offset, 1, FetchIsolation::LogEnd, true).unwrap();
+    (0..log.log_end_offset()).map(read).collect()
+}
+
+fn has_journal(disk: &SimDisk) -> bool {
+    disk.exists(&Path::new(DIR).join(JOURNAL))
+}
+
+fn marks_of(disk: &SimDisk, index: i32) -> Vec<PathBuf> {
+    let folder = Path::new(DIR).join(format!("t-{index}"));
+    let names = disk.list(&folder).unwrap().into_iter().map(|(name, _)| name);
+    let marks = names.filter(|name| mark_in(name.to_str().unwrap()).is_some());
+    marks.map(|name| folder.join(name)).collect()
+}
+
+#[test]
+fn power_loss_keeps_all_up_to_the_last_acknowledgement_and_brings_nothing_back() {
+    for seed in 0..40 {
+        let (mut random, mut broker) = (fastrand::Rng::with_seed(seed), Broker::start(SimDisk::new()));
+        let mut promised = [0; 3];
+        for _ in 0..300 {
+            let index = random.usize(..promised.len());
+            let log = broker.log(index as i32);
+            match random.u8(..100) {
+                0..3 => log.roll().unwrap(),
+                3..6 => {
+                    log.truncate_to(random.i64(0..=log.log_end_offset())).unwrap();
+                    promised[index] = promised[index].min(log.log_end_offset());
+                }
+                6..7 => {
+                    broker.manager.async_delete(log.topic_partition()).unwrap();
+                    promised[index] = 0;
+                }
+                7..9 => {
+                    drop(log);
+                    broker = Broker::start(broker.kill());
+                }
+                9..12 => {
+                    drop(log);
+                    let before = [0, 1, 2].map(|index| batches_of(&broker.log(index)));
+                    broker = broker.lose_power(random.u64(..));
+                    for (index, before) in before.iter().enumerate() {
+                        let after = batches_of(&broker.log(index as i32));
+                        assert!(after.len() as i64 >= promised[index], "seed {seed} loses records");
+                        assert!(before.starts_with(&after), "seed {seed} brings records back");
+                    }
+                }
+                12..35 => append(&log, random.usize(..2000), false),
+                _ => {
+                    acknowledge(&log, random.usize(..2000));
+                    promised[index] = log.log_end_offset();
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn one_sync_serves_all_logs_and_no_high_watermark_may_pass_it() {
+    let broker = Broker::start(SimDisk::new());
+    let logs = Vec::from_iter((0..20).map(|index| broker.log(index)));
+    logs.iter().for_each(|log| acknowledge(log, 10));
+    acknowledge(&logs[0], 10);
+    let (syncs, journal) = (broker.disk.syncs(), logs[0].log_dir().lanes.journal.lock());
+    for log in &logs[1..] {
+        append(log, 10, true);
+        append(log, 10, false);
+        assert_eq!(log.committable_end().message_offset, 1);
+    }
+    append(&logs[0], 10, false);
+    assert_eq!(
+        logs[0].committable_end().message_offset,
+        3,
+        "acks=1 waits for nothing"
+    );
+    drop(journal);
+    logs.iter().for_each(|log| wait_until_durable(log));
+    // The thread may have taken the first logs before the others came.
+    assert!((1..=2).contains(&(broker.disk.syncs() - syncs)));
+    assert!(logs.iter().all(|log| log.committable_end().message_offset == 3));
+}
+
+#[test]
+fn large_batches_are_written_only_once() {
+    let broker = Broker::start(SimDisk::new());
+    (0..3).for_each(|_| acknowledge(&broker.log(0), 200_000));
+    assert!(!has_journal(&broker.disk));
+    assert_eq!(broker.lose_power(1).log(0).log_end_offset(), 3);
+}
+
+#[test]
+fn entries_are_void_once_another_program_has_opened_the_log() {
+    let broker = Broker::start(SimDisk::new());
+    (0..3).for_each(|_| acknowledge(&broker.log(0), 10));
+    let disk = broker.kill();
+    // Apache Kafka removes the mark, and its truncation leaves the log empty.
+    disk.remove_file(&marks_of(&disk, 0)[0]).unwrap();
+    let segment = Path::new(DIR).join("t-0").join(file_name(0, FileKind::Log));
+    disk.corrupt(&segment, Vec::clear).unwrap();
+    let broker = Broker::start(disk);
+    assert_eq!(broker.log(0).size_in_bytes(), 0);
+    assert!(!has_journal(&broker.disk) && !broker.manager.has_unreported_loss());
+}
+
+#[test]
+fn damaged_entry_before_a_whole_one_is_a_known_loss_and_a_torn_end_is_none() {
+    for (damaged, end_offset, is_loss) in [(0, 1, true), (1, 2, false)] {
+        let broker = Broker::start(SimDisk::new());
+        (0..3).for_each(|_| acknowledge(&broker.log(0), 500));
+        let size = broker.log(0).size_in_bytes() / 3;
+        let disk = broker.kill();
+        let segment = Path::new(DIR).join("t-0").join(file_name(0, FileKind::Log));
+        disk.corrupt(&segment, |bytes| bytes.truncate(size as usize))
+            .unwrap();
+        let bit = (damaged * size + size / 2) * 8;
+        disk.flip_bit(&Path::new(DIR).join(JOURNAL), bit).unwrap();
+        disk.lose_power(1);
+        let broker = Broker::start(disk);
+        assert_eq!(broker.log(0).log_end_offset(), end_offset);
+        assert_eq!(broker.manager.has_unreported_loss(), is_loss);
+    }
+}
+
+#[test]
+fn failed_sync_is_final_and_commits_nothing() {
+    let broker = Broker::start(SimDisk::new());
+    let log = broker.log(0);
+    (0..2).for_each(|_| acknowledge(&log, 10));
+    broker.disk.fail_nth(SimOperation::Sync, 0, io::ErrorKind::Other);
+    append(&log, 10, true);
+    wait_until(|| !log.log_dir().is_online());
+    assert_eq!(log.committable_end().message_offset, 2);
+}
+
+#[test]
+fn disk_without_room_for_the_journal_syncs_the_segment() {
+    let broker = Broker::start(SimDisk::new());
+    acknowledge(&broker.log(0), 10);
+    broker.disk.set_capacity(Some(broker.disk.used() + 1000));
+    acknowledge(&broker.log(0), 10);
+    broker.disk.set_capacity(None);
+    assert_eq!(broker.lose_power(1).log(0).log_end_offset(), 2);
+}
+
+#[test]
+fn clean_shutdown_leaves_neither_a_journal_nor_a_mark() {
+    let broker = Broker::start(SimDisk::new());
+    (0..2).for_each(|_| acknowledge(&broker.log(0), 10));
+    assert!(has_journal(&broker.disk) && marks_of(&broker.disk, 0).len() == 1);
+    broker.manager.shutdown(1).unwrap();
+    assert!(!has_journal(&broker.disk) && marks_of(&broker.disk, 0).is_empty());
+}

@@ -1,0 +1,120 @@
+//! The format of the journal's entries. Pure.
+//!
+//! ```text
+//!  bytes   4      4        4       8     8            8         8           length
+//!          magic  CRC-32C  length  mark  base offset  position  end offset  bytes of the segment
+//! ```
+//!
+//! The numbers are big-endian, and the checksum covers all that follows it. The magic ends with the version
+//! of the format. Between the entries lie zeros and the remains of older ones.
+
+use std::io;
+use std::ops::Range;
+
+use bytes::{Buf, BufMut};
+
+const MAGIC: [u8; 4] = *b"\xF7KJ\x01";
+const CHECKSUM: Range<usize> = 4..8;
+const HEADER_BYTES: usize = 44;
+pub(super) const ENTRY_BYTES_MAX: usize = HEADER_BYTES + super::JOURNALED_BYTES_MAX as usize;
+
+/// Says where the bytes of an entry belong.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Place {
+    pub mark: i64,
+    /// That of the segment.
+    pub base_offset: i64,
+    pub position: u64,
+    /// The offset behind the entry's last record.
+    pub end_offset: i64,
+}
+
+/// Adds an entry whose `length` bytes `read` fills in. If that fails, `group` stays as it was.
+pub(super) fn append(
+    group: &mut Vec<u8>,
+    place: Place,
+    length: usize,
+    read: impl FnOnce(&mut [u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let start = group.len();
+    group.put_slice(&MAGIC);
+    group.put_u32(0);
+    group.put_u32(length as u32);
+    group.put_i64(place.mark);
+    group.put_i64(place.base_offset);
+    group.put_u64(place.position);
+    group.put_i64(place.end_offset);
+    group.put_bytes(0, length);
+    read(&mut group[start + HEADER_BYTES..]).inspect_err(|_| group.truncate(start))?;
+    let entry = &mut group[start..];
+    let checksum = crc32c::crc32c(&entry[CHECKSUM.end..]);
+    entry[CHECKSUM].copy_from_slice(&checksum.to_be_bytes());
+    Ok(())
+}
+
+/// The whole entries in `bytes` whose mark `is_known`. Asking that first keeps records that look like headers
+/// from costing a checksum each.
+pub(super) fn all_in(
+    mut bytes: &[u8],
+    is_known: impl Fn(i64) -> bool,
+) -> impl Iterator<Item = (Place, &[u8])> {
+    std::iter::from_fn(move || {
+        loop {
+            bytes = &bytes[memchr::memmem::find(bytes, &MAGIC)?..];
+            let found = parse(bytes, &is_known);
+            bytes = &bytes[found.map_or(1, |(_, content)| HEADER_BYTES + content.len())..];
+            if found.is_some() {
+                return found;
+            }
+        }
+    })
+}
+
+fn parse(bytes: &[u8], is_known: impl Fn(i64) -> bool) -> Option<(Place, &[u8])> {
+    let mut header = bytes.get(MAGIC.len()..HEADER_BYTES)?;
+    let (checksum, length) = (header.get_u32(), header.get_u32() as usize);
+    let place = Place {
+        mark: header.get_i64(),
+        base_offset: header.get_i64(),
+        position: header.get_u64(),
+        end_offset: header.get_i64(),
+    };
+    let entry = bytes.get(..HEADER_BYTES.checked_add(length)?)?;
+    (is_known(place.mark) && crc32c::crc32c(&entry[CHECKSUM.end..]) == checksum)
+        .then(|| (place, &entry[HEADER_BYTES..]))
+}
+
+#[cfg(test)]
+mod entries_test {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn changed_byte_costs_only_its_entry_whatever_lies_between_the_entries(
+            contents in prop::collection::vec(prop::collection::vec(any::<u8>(), 1..80), 1..6),
+            between in prop::collection::vec(prop::sample::select(MAGIC.to_vec()), 0..60),
+            hit in any::<prop::sample::Index>(),
+            change in 1..=u8::MAX,
+        ) {
+            let (mut journal, mut written) = (Vec::new(), Vec::new());
+            for (mark, content) in (0..).zip(&contents) {
+                let place = Place { mark, base_offset: 7, position: 100, end_offset: 9 };
+                let start = journal.len();
+                let fill = |bytes: &mut [u8]| {
+                    bytes.copy_from_slice(content);
+                    Ok(())
+                };
+                append(&mut journal, place, content.len(), fill).unwrap();
+                written.push((start..journal.len(), (place, &content[..])));
+                journal.extend(&between);
+            }
+            let hit = hit.index(journal.len());
+            journal[hit] ^= change;
+            written.retain(|(bytes, (place, _))| !bytes.contains(&hit) && place.mark != 3);
+            let expected = Vec::from_iter(written.into_iter().map(|(_, entry)| entry));
+            prop_assert_eq!(Vec::from_iter(all_in(&journal, |mark| mark != 3)), expected);
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! What a leader does so that each record that was acknowledged with `acks=all` stays on some stable storage.
+//!
+//! The log sees to the leader's own appends. But a new leader may have the earlier records only in its page
+//! cache, because followers do not sync. So it makes them durable before it commits any of them, and before
+//! the replica that has synced them is removed. The controller ends a reassignment that removes replicas only
+//! at a proposal of a leader that stays, and that leader makes none until its log is durable.
+
+use super::Partition;
+use crate::isr::replica_state::PartitionState;
+use kavka_io::switches::{Rule, is_off};
+use kavka_log::{DurableEndListener, UnifiedLog};
+use kavka_metadata::PartitionRegistration;
+
+impl Partition {
+    /// Comes before `registration` makes this replica the leader. An idle log needs no sync, so that the busy
+    /// ones wait less in a failover. But a cancelled reassignment may take the former leader away at once.
+    pub(super) fn secure_inherited_records(&self, log: &UnifiedLog, registration: &PartitionRegistration) {
+        let state = self.state();
+        let has_uncommitted = !state.is_leader() && log.high_watermark() < log.log_end_offset();
+        let is_moving = registration.is_reassigning() || state.registration().is_reassigning();
+        drop(state);
+        // Only a simulation switches the rule off.
+        if has_uncommitted && !is_off(Rule::SyncInherited) || is_moving && !is_off(Rule::KeepDurableCopy) {
+            log.require_durable(log.log_end_offset());
+        }
+    }
+
+    pub(super) fn may_propose(&self, state: &PartitionState) -> bool {
+        state.registration().removing_replicas.is_empty()
+            || is_off(Rule::KeepDurableCopy)
+            || (state.epoch_start_offset()).is_some_and(|offset| self.log.load().require_durable(offset))
+    }
+
+    pub(crate) fn confirm_removal(&self) {
+        let mut state = self.state();
+        if self.may_propose(&state)
+            && let Some(proposal) = state.propose_removal()
+        {
+            self.context.submit_proposal(self.id.key(), proposal);
+        }
+    }
+}
+
+impl DurableEndListener for Partition {
+    fn on_durable_end_raised(&self, may_wait: bool) -> bool {
+        let role = match may_wait {
+            true => Some(self.role.read()),
+            false => self.role.try_read(),
+        };
+        if role.is_some() {
+            self.raise_and_announce_high_watermark();
+            self.confirm_removal();
+        }
+        role.is_some()
+    }
+}
