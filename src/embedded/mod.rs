@@ -82,9 +82,9 @@ impl Builder {
 
     /// Sets a key of `server.properties` on every node.
     ///
-    /// Four defaults differ from Kafka's. Topics have as many replicas as there are nodes, up to three.
+    /// Five defaults differ from a node's. Topics have as many replicas as there are nodes, up to three.
     /// Internal topics have one partition for each node, and need a majority of their replicas in sync. A new
-    /// group does not wait for more members.
+    /// group does not wait for more members, and `acks=all` does not wait for the disk.
     ///
     /// Clients use the listener `CLIENT`, and the nodes `INTERNAL` and `CONTROLLER`. So TLS or SASL can be
     /// set up for `CLIENT` alone.

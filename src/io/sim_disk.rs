@@ -38,7 +38,7 @@ pub enum SimOperation {
     AnyChange,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct PlannedFailure {
     operation: SimOperation,
     /// The number of calls that succeed first.
@@ -109,7 +109,7 @@ impl FileContent {
 
 type Inode = u64;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 struct SimFileSystem {
     files: BTreeMap<Inode, FileContent>,
     next_inode: Inode,
@@ -143,6 +143,9 @@ struct SimFileSystem {
     sync_time: std::time::Duration,
     /// The share of reads that miss the page cache.
     cold_percent: u8,
+    /// The value of `changes` at which `interrupted` is taken.
+    interrupts_at: Option<u64>,
+    interrupted: Option<Box<SimFileSystem>>,
 }
 
 /// The disk. Clones share it.
@@ -159,6 +162,9 @@ impl SimFileSystem {
     /// Counts a call, and fails it if its directory is broken or a planned failure is due.
     fn count_call(&mut self, operation: SimOperation, path: &Path) -> Result<(), FailedCall> {
         let is_change = !matches!(operation, SimOperation::Open | SimOperation::Read);
+        if is_change && self.interrupts_at.take_if(|at| *at == self.changes).is_some() {
+            self.interrupted = Some(Box::new(self.clone()));
+        }
         self.changes += u64::from(is_change);
         #[cfg(any(test, feature = "testing"))]
         if operation == SimOperation::Sync {
@@ -485,6 +491,46 @@ impl SimDisk {
         state.durable_names = names;
         state.locked.clear();
         state.failures.clear();
+    }
+
+    /// Leaves only what was synced, as the worst power loss does.
+    pub fn drop_unsynced(&self) {
+        let mut state = self.state.lock();
+        for content in state.files.values_mut() {
+            content.bytes = content.durable.clone();
+        }
+        state.directories = state.durable_directories.clone();
+        state.names = state.durable_names.clone();
+    }
+
+    /// Another disk with only what was synced on this one.
+    pub fn synced_copy(&self) -> Self {
+        let state = Arc::new(Mutex::new(self.state.lock().clone()));
+        let copy = Self { state };
+        copy.drop_unsynced();
+        copy.lose_power(0);
+        copy
+    }
+
+    /// Lets `n` more changes count. Later ones succeed too, but `rewind` undoes them. So a process can be
+    /// ended between any two calls, without meeting an error that it would react to.
+    pub fn interrupt_after(&self, n: u64) {
+        let mut state = self.state.lock();
+        state.interrupts_at = Some(state.changes + n);
+    }
+
+    pub fn is_interrupted(&self) -> bool {
+        self.state.lock().interrupted.is_some()
+    }
+
+    /// Goes back to the interruption, or cancels it if it has not come yet.
+    pub fn rewind(&self) {
+        let mut state = self.state.lock();
+        state.interrupts_at = None;
+        if let Some(interrupted) = state.interrupted.take() {
+            *state = *interrupted;
+            state.broken.clear();
+        }
     }
 
     /// Simulates a killed process: all writes stay, and all locks are released.

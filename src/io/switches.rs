@@ -25,6 +25,8 @@ pub enum Rule {
     SyncInherited,
     /// A replica is removed only once the leader that stays has a durable log.
     KeepDurableCopy,
+    /// A leader that commits the records of a much older epoch first stores its own.
+    NoteCommitEpoch,
     /// A node weighs its wall clock against its monotonic clock and the clocks of the others.
     DoubtClock,
     /// A share fetch ends with its connection, and its records count only once its answer is written.

@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | data: one for each processor, plus one | broker listeners, appends, replica fetchers, coordinators |
 //! | blocking pool | syncs, cold reads, long work, assignors, stalled disks (`disk_gate.rs`) |
+//! | lanes of a log directory | one writes its journal, and up to 32 sync segments, for `acks=all` |
 //! | bulk: two to four | large requests, small ones with large answers (`bulk.rs`), remote reads |
 //! | control: three | controller listeners, the controller, heartbeats, raft's requests |
 //! | one each | raft, the metadata loader, log lines, HTTP, the console, each page or look-up |

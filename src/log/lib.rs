@@ -23,8 +23,9 @@
 //!   one before, so a start takes a gap there for a hole. A gap below it is no loss.
 //! - The *start note* is a file of the folder with the log start offset, for a start after a kill.
 //! - The *inventory* is a file of the folder that lists the flushed segments and epochs, with a checksum.
-//! - The *journal* is a file in each log directory with the newest bytes of the logs that this broker leads.
+//! - The *journal of a log directory* is a file with the newest bytes of the logs that this broker leads.
 //!   `unified_log/durable/` explains it, with the *journal mark* and a log's *durable end*.
+//! - The *commit epoch* is the name of a file of the folder. It tells which of two forked logs is right.
 //! - The *boot marker* is a file in each log directory with the id of the machine's boot. The directory is
 //!   *intact* if a start finds the present id there: the page cache has kept even the unflushed records.
 //! - A batch is *sound* if its checksum is right, its offsets lie between those of its neighbours, and its

@@ -80,7 +80,9 @@ pub fn is_reassignment_due(replicas: &[i32], isr: &[i32], adding: &[i32], removi
     let would_be_empty = !removing.is_empty() && !staying.clone().any(is_in_sync);
     // If the replication factor falls, all replicas that stay must be in sync, not only the added ones.
     let shrinks_too_early = adding.len() < removing.len() && !staying.all(is_in_sync);
-    !would_be_empty && !shrinks_too_early && adding.iter().all(is_in_sync)
+    // A cancellation removes the replicas that were being added.
+    let is_ready = |id: &i32| isr.contains(id) || removing.contains(id);
+    !would_be_empty && !shrinks_too_early && adding.iter().all(is_ready)
 }
 
 impl PartitionRegistration {

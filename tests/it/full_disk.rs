@@ -11,7 +11,7 @@ use kavka::protocol::messages::{
 };
 
 use crate::support::client::Client;
-use crate::support::node::{Node, can_launch, wait_until};
+use crate::support::node::{DURABLE_ACKS, Node, can_launch, wait_until};
 use crate::support::topic::{self, batch, fetch_request, produce, read_all, value_of};
 
 const KAFKA_STORAGE_ERROR: i16 = 56;
@@ -115,11 +115,12 @@ pub fn delete_records(client: &mut Client, name: &str, offset: i64) -> i16 {
     client.call(2, &request).topics[0].partitions[0].error_code
 }
 
-const SETTINGS: [(&str, &str); 5] = [
+const SETTINGS: [(&str, &str); 6] = [
     ("log.segment.bytes", "1048576"),
     ("log.segment.delete.delay.ms", "0"),
     ("log.initial.task.delay.ms", "100"),
     ("log.retention.check.interval.ms", "300"),
+    DURABLE_ACKS,
     ("kavka.metadata.log.reserve.bytes", "524288"),
 ];
 
@@ -225,6 +226,8 @@ fn node_starts_on_a_full_disk_and_serves_reads_and_deletes() {
     // Twice: the second start finds no reserve.
     for _ in 0..2 {
         node.start_again();
+        // The start has removed the journal.
+        disk.fill();
         check_all_there(&node, "t", count);
         let mut client = Client::connect(node.address());
         let refused = produce(&mut client, "t", 0, batch(None, &[value(count)]));
@@ -255,7 +258,7 @@ fn small_disk_stays_manageable_when_the_metadata_log_outgrows_the_reserve() {
         return;
     };
     // The reserve has its default size, which is 128 KiB here. The idle records of days come in seconds.
-    let mut node = Node::new(disk.launcher(), &SETTINGS[1..4]);
+    let mut node = Node::new(disk.launcher(), &SETTINGS[1..5]);
     let data = disk.inner_path("data");
     node.configure(&[("log.dirs", &data), ("metadata.max.idle.interval.ms", "1")]);
     node.start_again();

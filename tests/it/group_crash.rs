@@ -31,7 +31,7 @@ use crate::groups::{
     join_request, text,
 };
 use crate::support::client::Client;
-use crate::support::node::{Node, wait_until};
+use crate::support::node::{DURABLE_ACKS, Node, wait_until};
 use crate::support::topic::{create, name};
 
 const MEMBERS: usize = 3;
@@ -500,6 +500,7 @@ fn describe_consumer_group(client: &mut Client, id: &str) -> (String, usize) {
 fn groups_killed_in_joins_syncs_and_commits_lose_no_offset_and_recover() {
     let rounds = std::env::var("KAVKA_KILL_ROUNDS").map_or(3, |rounds| rounds.parse().unwrap());
     let mut node = Node::start(&[
+        DURABLE_ACKS,
         ("group.min.session.timeout.ms", "100"),
         ("group.initial.rebalance.delay.ms", "0"),
         ("group.consumer.session.timeout.ms", "3000"),

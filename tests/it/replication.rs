@@ -16,7 +16,7 @@ use crate::full_disk::{SmallDisk, delete_records};
 use crate::metrics::{page, value};
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
-use crate::support::node::{Node, kavka_command, wait_until};
+use crate::support::node::{DURABLE_ACKS, Node, kavka_command, wait_until};
 use crate::support::ports::Port;
 use crate::support::topic::{self, FETCH, PRODUCE, Producer};
 
@@ -31,6 +31,7 @@ const ENDLESS_FETCHES: &[(&str, &str)] = &[
     ("replica.fetch.wait.max.ms", "600000"),
     ("replica.socket.timeout.ms", "600000"),
     ("replica.lag.time.max.ms", "600000"),
+    DURABLE_ACKS,
 ];
 
 fn folder(cluster: &mut Cluster, id: i32) -> PathBuf {
@@ -296,7 +297,7 @@ fn idle_partitions_new_partitions_and_deletions_do_not_wait_for_a_fetch_to_expir
 
 #[test]
 fn reassignment_copies_the_log_from_its_start_and_deletes_the_old_replica() {
-    let mut cluster = Cluster::formatted(ROLES, &[("num.replica.fetchers", "2")]).started();
+    let mut cluster = Cluster::formatted(ROLES, &[("num.replica.fetchers", "2"), DURABLE_ACKS]).started();
     cluster.create_topic("on-the-first-fetcher", &[ALL], &[]);
     cluster.create_topic("t", &[&[1]], &[]);
     cluster.produce("t", 0, "deleted");

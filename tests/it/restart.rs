@@ -8,7 +8,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::support::client::{Client, encode_request};
-use crate::support::node::{Node, PATIENCE, wait_until};
+use crate::support::node::{DURABLE_ACKS, Node, PATIENCE, wait_until};
+use crate::support::tool;
 use crate::support::topic::{self, Producer, batch, produce, read_all, value_of};
 
 /// Duplicates of a batch that was appended, but whose answer the kill took away, are answered with this or
@@ -89,7 +90,7 @@ pub fn rounds(variable: &str, default: usize) -> usize {
 #[test]
 fn kill_under_load_keeps_every_acknowledged_record_once_and_in_order() {
     const PARTITIONS: i32 = 3;
-    let mut node = Node::start(&[("log.segment.bytes", "1048576")]);
+    let mut node = Node::start(&[("log.segment.bytes", "1048576"), DURABLE_ACKS]);
     topic::create(&mut Client::connect(node.address()), "killed", PARTITIONS, &[]);
     let stop = Arc::new(AtomicBool::new(false));
     let acknowledged: Vec<Arc<AtomicU64>> = (0..PARTITIONS).map(|_| Arc::default()).collect();
@@ -201,6 +202,32 @@ fn clean_shutdown_is_quick_and_keeps_everything() {
             .collect();
         assert_eq!(values, wanted);
     }
+}
+
+#[test]
+fn records_survive_the_loss_of_the_page_cache_once_durable_acks_are_switched_on() {
+    let mut node = Node::start(&[]);
+    let mut client = Client::connect(node.address());
+    topic::create(&mut client, "t", 1, &[]);
+    let mut send = || produce(&mut client, "t", 0, batch(None, &["value".to_owned()])).unwrap();
+    let journal = node.data().join(".kavka_journal");
+    assert_eq!([send(), send(), send()], [0, 1, 2]);
+    assert!(!journal.exists());
+
+    let (key, value) = DURABLE_ACKS;
+    let line = format!("configs --alter --entity-type brokers --entity-default --add-config {key}={value}");
+    assert_eq!(tool::run(node.address(), &line).code, 0);
+    wait_until("a record is journaled", || send() > 0 && journal.exists());
+    let segment = node.data().join("t-0/00000000000000000000.log");
+    let segment = std::fs::File::options().write(true).open(segment).unwrap();
+    let synced_bytes = segment.metadata().unwrap().len();
+    let [_, last_offset] = [send(), send()];
+
+    node.kill();
+    segment.set_len(synced_bytes).unwrap();
+    std::fs::remove_file(node.data().join(".kavka_boot")).unwrap();
+    node.start_again();
+    assert_eq!(read_all(node.address(), "t", 0).len() as i64, last_offset + 1);
 }
 
 #[test]

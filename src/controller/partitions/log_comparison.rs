@@ -5,7 +5,8 @@
 //! leader epoch in its last record, and then the highest end offset.
 //!
 //! The highest epoch alone would not do. A former leader may hold uncommitted records of epoch 4, while a
-//! later leader has committed records of epoch 3 at the same offsets.
+//! later leader has committed records of epoch 3 at the same offsets. If that one was not the last leader,
+//! its commit epoch tells.
 
 use kavka_io::switches::{Rule, is_off};
 use kavka_metadata::lifecycle::log_report::LogReport;
@@ -20,6 +21,8 @@ pub(super) fn best_logs(logs: &[&LogReport], of_last_leader: Option<&LogReport>)
     {
         candidates.retain(|log| continues(log, prefix));
     }
+    let rivals = candidates.clone();
+    candidates.retain(|log| !rivals.iter().any(|other| supersedes(other, log)));
     // A log whose records were all deleted may not know its epoch, and would then rank last. But it is ahead
     // of all logs that end before it, so those drop out.
     let emptied = candidates
@@ -39,6 +42,15 @@ pub(super) fn best_logs(logs: &[&LogReport], of_last_leader: Option<&LogReport>)
 
 fn last_epoch(log: &LogReport) -> Option<i32> {
     log.epochs.last().map(|(epoch, _)| *epoch)
+}
+
+/// True if `log` has older records where `other` has newer ones, and its broker has led with them afterwards.
+/// It was elected with all committed records, so those of `other` were not committed.
+fn supersedes(log: &LogReport, other: &LogReport) -> bool {
+    let is_newer = |(epoch, _): &&(i32, i64)| last_epoch(log).is_some_and(|last| last < *epoch);
+    let fork = other.epochs.iter().find(is_newer);
+    fork.is_some_and(|(_, start)| *start < log.log_end_offset && !log.is_empty())
+        && log.commit_epoch > other.commit_epoch.max(last_epoch(other).unwrap_or(0))
 }
 
 /// True if `log` has all records of `prefix`. If `prefix` ends at offset 10 in epoch 3, then `log` must reach

@@ -19,6 +19,23 @@ fn best(logs: &[LogReport]) -> Vec<i32> {
 }
 
 #[test]
+fn later_commit_epoch_beats_a_fork_but_not_a_log_that_is_only_longer() {
+    let (lost, newer) = (log(1, 0..0, &[]), log(2, 0..60, &[(0, 0), (2, 50)]));
+    let older = |end, commit_epoch| LogReport {
+        commit_epoch,
+        ..log(3, 0..end, &[(0, 0)])
+    };
+    assert_eq!(best(&[lost.clone(), newer.clone(), older(51, 3)]), [3]);
+    assert_eq!(best(&[lost.clone(), newer.clone(), older(51, 2)]), [2]);
+    assert_eq!(best(&[lost.clone(), newer.clone(), older(50, 3)]), [2]);
+    let latest = LogReport {
+        commit_epoch: 4,
+        ..newer
+    };
+    assert_eq!(best(&[lost, latest, older(51, 3)]), [2]);
+}
+
+#[test]
 fn higher_epoch_wins_and_then_the_longer_log() {
     let (empty, long) = (log(1, 0..0, &[]), log(2, 0..90, &[(0, 0)]));
     let newer = |id, end| log(id, 0..end, &[(0, 0), (2, 50)]);

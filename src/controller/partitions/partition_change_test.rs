@@ -26,6 +26,7 @@ struct Case {
     version: i16,
     min_isr: usize,
     elr: bool,
+    confirms_removals: bool,
 }
 
 impl Case {
@@ -35,6 +36,7 @@ impl Case {
             version: 33,
             min_isr: 2,
             elr: true,
+            confirms_removals: false,
         }
     }
 
@@ -44,6 +46,7 @@ impl Case {
         edit: impl FnOnce(PartitionChangeBuilder<'_>) -> PartitionChangeBuilder<'_>,
     ) -> Option<(PartitionChangeRecord, i16)> {
         let is_acceptable_leader = |id: i32| self.alive.contains(&id);
+        let confirms_removals = |_| self.confirms_removals;
         let builder = PartitionChangeBuilder::new(
             partition,
             TOPIC,
@@ -51,7 +54,7 @@ impl Case {
             PartitionChangeContext {
                 is_acceptable_leader: &is_acceptable_leader,
                 default_directory: &|_| Uuid::from_u128(1),
-                confirms_removals: &|_| false,
+                confirms_removals: &confirms_removals,
                 metadata_version: MetadataVersion(self.version),
                 min_isr: self.min_isr,
                 elr_enabled: self.elr,
@@ -229,6 +232,24 @@ fn reassignment_completes_when_the_new_replicas_are_in_sync() {
             record.removing_replicas = Some(vec![]);
         })
     );
+}
+
+#[test]
+fn replicas_are_removed_only_at_the_proposal_of_a_leader_that_stays() {
+    let mut moving = partition(&[3, 1, 2], &[1, 2], 1);
+    (moving.adding_replicas, moving.removing_replicas) = (vec![3], vec![1]);
+    let mut case = Case::alive(&[1, 2, 3]);
+    case.confirms_removals = true;
+    let propose = |moving: &PartitionRegistration| {
+        let built = case.build(moving, |builder| {
+            builder.proposed_by_leader().target_isr(vec![1, 2, 3])
+        });
+        built.map(|(record, _)| (record.leader, record.replicas))
+    };
+    assert_eq!(propose(&moving), Some((3, None)));
+    (moving.isr, moving.leader) = (vec![1, 2, 3], 3);
+    assert_eq!(case.build(&moving, |builder| builder), None);
+    assert_eq!(propose(&moving), Some((3, Some(vec![3, 2]))));
 }
 
 #[test]

@@ -9,6 +9,7 @@ use super::partition_change::Election;
 use crate::state::{ControllerResult, ControllerState, MAX_RECORDS_PER_BATCH, batch_too_large};
 use crate::topic_admin::topics::text;
 use kavka_metadata::TopicImage;
+use kavka_metadata::notes;
 use kavka_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
 use kavka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -129,15 +130,21 @@ impl ControllerState {
         let election = self.allowed_election(topic);
         let replicas = without(&partition.replicas, &partition.adding_replicas);
         let mut isr = without(&partition.isr, &partition.adding_replicas);
-        // A new replica that leads has the only durable copy of what it has acknowledged. So it goes as in any
-        // other move, unless that would have to wait for an old replica.
-        if partition.adding_replicas.contains(&partition.leader)
-            && !isr.is_empty()
-            && isr.len() == replicas.len()
-        {
-            let target = Vec::from_iter(replicas.iter().copied().map(BrokerId));
-            let may_change_factor = true;
-            return self.reassign((topic, index, partition), &target, may_change_factor);
+        // A new replica may have led, and have the only durable copy of a record. Then the new ones go as in
+        // any other move. They stay among the added ones, so that this waits for no old replica, and a second
+        // cancellation changes nothing. Once a new one has left the ISR, its successor syncs at once.
+        let added = &partition.adding_replicas;
+        let may_have_led = |id: &i32| {
+            partition.isr.contains(id) || partition.removing_replicas.contains(id) || !partition.has_leader()
+        };
+        let confirms_removals = |id: &i32| notes::has_summary(self.image(), *id);
+        if added.iter().any(may_have_led) && !isr.is_empty() && isr.iter().all(confirms_removals) {
+            let replicas = [&replicas[..], added].concat();
+            return Ok(
+                self.change_partition((topic, index, partition), BrokerChange::None, |builder| {
+                    builder.target_assignment(replicas, added.clone(), added.clone())
+                }),
+            );
         }
         if isr.is_empty() {
             let Some(first) = replicas.first() else {

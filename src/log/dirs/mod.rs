@@ -5,6 +5,7 @@
 
 mod boot_marker;
 mod cleaner_checkpoint;
+mod commit_epoch;
 pub(super) mod context;
 pub(super) mod deferred;
 pub(super) mod folder;

@@ -4,6 +4,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicI32;
 
 use arc_swap::ArcSwap;
 use kavka_io::clock::MonotonicMs;
@@ -123,6 +124,8 @@ pub struct PartitionFiles {
     pub context: Arc<LogContext>,
     pub log_dir: Arc<LogDir>,
     pub dir: Arc<PartitionDir>,
+    /// See `commit_epoch.rs`.
+    pub commit_epoch: AtomicI32,
 }
 
 impl PartitionFiles {

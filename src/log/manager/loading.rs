@@ -503,6 +503,7 @@ impl LogManager {
 
     fn files_at(&self, dir: &ManagedDir, folder: PathBuf) -> PartitionFiles {
         PartitionFiles {
+            commit_epoch: 0.into(),
             context: Arc::clone(&self.context),
             log_dir: Arc::clone(&dir.dir),
             dir: PartitionDir::new(folder),

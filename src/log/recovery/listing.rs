@@ -53,6 +53,7 @@ pub(super) fn list_segment_files(
         .iter()
         .filter(|(_, is_directory)| !is_directory)
         .filter_map(|(name, _)| name.to_str());
+    files.find_commit_epoch(names.clone());
     let with_suffix = |suffix: &str| -> SegmentFiles {
         let stems = names.clone().filter_map(|name| name.strip_suffix(suffix));
         stems

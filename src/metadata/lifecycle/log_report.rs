@@ -13,6 +13,9 @@ pub const REPORTED_EPOCHS_MAX: usize = 100;
 /// A log with damaged or missing batches reports this as its start offset, and so loses against a log that is
 /// otherwise as good. A field of its own would break the controllers of an earlier release.
 pub const START_OF_A_DAMAGED_LOG: i64 = -1;
+/// The commit epoch travels before the other epochs, with this as its start offset. The controllers of an
+/// earlier release pass over an epoch that is not the last, and that begins behind every log.
+const START_OF_THE_COMMIT_EPOCH: i64 = i64::MAX;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogReport {
@@ -32,6 +35,8 @@ pub struct LogReport {
     /// The last epochs with their start offsets, in order. A log whose records were all deleted names the
     /// epoch that it had reached, with its end as the start offset.
     pub epochs: Vec<(i32, i64)>,
+    /// The broker has led in this epoch, and may have committed much older records in it. 0 says nothing.
+    pub commit_epoch: i32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -74,8 +79,10 @@ impl LogReport {
         out.put_i64(self.log_start_offset);
         out.put_i64(self.high_watermark);
         out.put_i64(self.log_end_offset);
-        out.put_u8(self.epochs.len() as u8);
-        for (epoch, start_offset) in &self.epochs {
+        let has_commit_epoch = self.commit_epoch > 0 && !self.epochs.is_empty();
+        let commit_epoch = has_commit_epoch.then_some((self.commit_epoch, START_OF_THE_COMMIT_EPOCH));
+        out.put_u8(self.epochs.len() as u8 + u8::from(has_commit_epoch));
+        for (epoch, start_offset) in commit_epoch.iter().chain(&self.epochs) {
             out.put_i32(*epoch);
             out.put_i64(*start_offset);
         }
@@ -84,7 +91,7 @@ impl LogReport {
     pub fn decode_all(mut field: Bytes) -> Result<Vec<Self>, TruncatedReport> {
         let mut reports = Vec::new();
         while field.has_remaining() {
-            reports.push(Self {
+            let mut report = Self {
                 topic_id: Uuid::from_u128(field.try_get_u128()?),
                 partition: field.try_get_i32()?,
                 leader_epoch: field.try_get_i32()?,
@@ -97,7 +104,13 @@ impl LogReport {
                 epochs: (0..field.try_get_u8()?)
                     .map(|_| Ok((field.try_get_i32()?, field.try_get_i64()?)))
                     .collect::<Result<_, TruncatedReport>>()?,
-            });
+                commit_epoch: 0,
+            };
+            if let [(epoch @ 1.., START_OF_THE_COMMIT_EPOCH), _, ..] = report.epochs[..] {
+                report.commit_epoch = epoch;
+                report.epochs.remove(0);
+            }
+            reports.push(report);
         }
         Ok(reports)
     }

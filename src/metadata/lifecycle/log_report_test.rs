@@ -26,6 +26,7 @@ fn report_keeps_the_last_epochs_and_survives_the_wire() {
         broker_id: 3,
         broker_epoch: 4,
         is_intact: true,
+        commit_epoch: 600,
         high_watermark: 6,
         ..log(5, 1000)
     };

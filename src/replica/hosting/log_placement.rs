@@ -96,10 +96,13 @@ impl ReplicaManager {
         let topic_id = image.topics.by_name(topic)?.id;
         let registration = image.topics.partition(topic_id, *partition)?;
         let directory = registration.directory_of(self.config.node_id)?;
+        let is_noted = || (log.log_dir().noted_topic_id(topic)).is_ok_and(|id| id == Some(topic_id));
         let is_here = match (directory, self.directories.dir_of(directory)) {
             // If the metadata names no directory yet, the topic's real log could be in any other one.
+            // But a new log takes records before the controller has heard where it lies.
             (directory_id::MIGRATING | directory_id::UNASSIGNED, _) => {
                 self.log_manager().log_dirs().len() == 1
+                    || is_noted() && self.log_manager().is_only_folder(log)
             }
             (_, Some(dir)) => **dir == *log.parent_dir(),
             // The directory id is none of ours: it is LOST for a replica that has left the ISR because it
@@ -113,11 +116,7 @@ impl ReplicaManager {
                 .dir()
                 .file_name()
                 .and_then(|name| Folder::parse(name.to_str()?));
-            folder.is_some_and(|folder| folder.kind == FolderKind::Future)
-                && log
-                    .log_dir()
-                    .noted_topic_id(topic)
-                    .is_ok_and(|id| id == Some(topic_id))
+            folder.is_some_and(|folder| folder.kind == FolderKind::Future) && is_noted()
         };
         // An epoch that this topic has not reached yet must come from an earlier topic.
         let has_plausible_epochs = log

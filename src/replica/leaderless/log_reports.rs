@@ -41,6 +41,7 @@ impl ReplicationContext {
             high_watermark: log.high_watermark(),
             log_end_offset: log.log_end_offset(),
             epochs: Vec::new(),
+            commit_epoch: log.commit_epoch(),
         };
         self.log_reports.put(report.with_epochs(log.reached_epochs()));
     }

@@ -16,12 +16,20 @@ impl Partition {
     /// ones wait less in a failover. But a cancelled reassignment may take the former leader away at once.
     pub(super) fn secure_inherited_records(&self, log: &UnifiedLog, registration: &PartitionRegistration) {
         let state = self.state();
-        let has_uncommitted = !state.is_leader() && log.high_watermark() < log.log_end_offset();
+        // Changes of the metadata can be merged, so another leader may have come in between.
+        let is_new = !state.is_leader() || state.leader_epoch() + 1 < registration.leader_epoch;
+        let has_uncommitted = is_new && log.high_watermark() < log.log_end_offset();
         let is_moving = registration.is_reassigning() || state.registration().is_reassigning();
         drop(state);
         // Only a simulation switches the rule off.
         if has_uncommitted && !is_off(Rule::SyncInherited) || is_moving && !is_off(Rule::KeepDurableCopy) {
-            log.require_durable(log.log_end_offset());
+            let (end, epoch) = (log.log_end_offset(), registration.leader_epoch);
+            let last_epoch = log.leader_epochs().into_iter().rfind(|(_, start)| *start < end);
+            let may_have_rival = last_epoch.is_some_and(|(last, _)| last + 1 < epoch);
+            if may_have_rival && registration.replicas.len() > 1 && !is_off(Rule::NoteCommitEpoch) {
+                log.require_commit_epoch(epoch);
+            }
+            log.require_durable(end);
         }
     }
 

@@ -144,6 +144,7 @@ impl Partition {
                 copy.maybe_assign_epoch_start_offset(epoch, start_offset)?;
             }
         }
+        copy.store_commit_epoch(current.commit_epoch())?;
         copy.set_follower(!self.is_leader());
         Ok(true)
     }

@@ -97,6 +97,10 @@ impl Partition {
         let (log, origin) = (self.log.load(), batch.origin);
         if !log.syncs_appends() {
             let info = self.write_as_leader(&log, batch, required_acks, expected_epoch, now_ms, check)?;
+            // If `flush.messages` was set just now, the append has counted on a flush that will not come.
+            if log.syncs_appends() {
+                log.enter_lane();
+            }
             let raised = self.raise_high_watermark();
             self.waiters.on_append(new_bytes(origin, &info), raised);
             if let Some(high_watermark) = raised {

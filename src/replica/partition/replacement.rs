@@ -214,6 +214,7 @@ impl Partition {
         // Without compaction a gap may mean that the leader has lost records which the old log still has.
         // The old log is then kept for the operator, as a stray.
         let keeps_old = replacement.has_gap && !old.config().is_compacted();
+        replacement.log.store_commit_epoch(old.commit_epoch())?;
         self.context
             .logs
             .swap_in_replacement(&old, &replacement.log, keeps_old)?;

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::bucket::Mood;
 use super::holes::has_unflushed_roll;
-use super::invariants::registration;
+use super::invariants::{Destruction, registration};
 use super::setup::{Hazard, Setup, pick, shuffled};
 use super::workloads::producers::PLAIN;
 use super::workloads::transfers::TRANSFERS;
@@ -42,6 +42,7 @@ enum Fault {
     Stop,
     StopAll,
     PowerLoss,
+    PowerLossOfSome,
     PowerLossOfAll,
     PowerLossAfterRoll,
     /// The machines of a partition's followers fall silent for seconds, and keep their data.
@@ -58,6 +59,8 @@ enum Fault {
     Reset,
     SlowNetwork,
     Reassignment,
+    RemovedLeader,
+    CancelledReassignment,
     DeletedRecords,
     /// The store of tiered storage gets slow, fails or lies.
     BadStore,
@@ -72,13 +75,14 @@ enum Fault {
 }
 
 /// Each fault with its weight.
-const FAULTS: [(Fault, usize); 20] = [
+const FAULTS: [(Fault, usize); 22] = [
     (Fault::Kill, 6),
     (Fault::KillAll, 1),
     (Fault::Stop, 3),
     (Fault::StopAll, 1),
     (Fault::PowerLoss, 6),
-    (Fault::PowerLossOfAll, 1),
+    (Fault::PowerLossOfSome, 2),
+    (Fault::PowerLossOfAll, 2),
     (Fault::PowerLossAfterRoll, 3),
     (Fault::VanishedFollowers, 1),
     (Fault::NewDisk, 2),
@@ -92,6 +96,7 @@ const FAULTS: [(Fault, usize); 20] = [
     (Fault::Reset, 2),
     (Fault::SlowNetwork, 2),
     (Fault::Reassignment, 2),
+    (Fault::RemovedLeader, 2),
     (Fault::DeletedRecords, 1),
 ];
 
@@ -99,13 +104,32 @@ const FAULTS: [(Fault, usize); 20] = [
 const FAULTS_OF_LOG_DIRS: [(Fault, usize); 3] =
     [(Fault::Move, 12), (Fault::FailedLogDir, 4), (Fault::NewLogDir, 2)];
 /// A move is over so soon that a fault has to be aimed at it.
-const FAULTS_AMID_MOVES: [Fault; 6] = [
+const FAULTS_AMID_MOVES: [Fault; 7] = [
     Fault::Kill,
     Fault::Stop,
     Fault::PowerLoss,
+    Fault::PowerLossOfAll,
     Fault::FailedLogDir,
     Fault::NewLogDir,
     Fault::Move,
+];
+
+const FAULTS_AMID_REASSIGNMENTS: [Fault; 4] = [
+    Fault::CancelledReassignment,
+    Fault::PowerLoss,
+    Fault::PowerLossOfSome,
+    Fault::PowerLossOfAll,
+];
+/// What a new leader has inherited is in danger only for a moment.
+const FAULTS_AMID_FAILOVERS: [Fault; 2] = [Fault::PowerLossOfSome, Fault::PowerLossOfAll];
+/// The first is stalled twice as often. The last two make records durable.
+const STALLED_THREADS: [&str; 6] = [
+    "metadata-loader",
+    "metadata-loader",
+    "raft",
+    "log-background",
+    "log-journal",
+    "log-sync",
 ];
 
 /// What happens some time after a fault: mostly its end, and with `Strike` a further fault.
@@ -227,8 +251,9 @@ impl Injector<'_> {
             Fault::KillAll => nodes.into_iter().for_each(|id| self.kill(id)),
             Fault::Stop => self.stop(id),
             Fault::StopAll => nodes.into_iter().for_each(|id| self.stop(id)),
-            Fault::PowerLoss => self.cut_power(id),
-            Fault::PowerLossOfAll => nodes.into_iter().for_each(|id| self.cut_power(id)),
+            Fault::PowerLoss => self.cut_power_of_one(id, partition),
+            Fault::PowerLossOfSome => self.cut_power_together(&nodes[..fastrand::usize(1..=nodes.len())]),
+            Fault::PowerLossOfAll => self.cut_power_together(&nodes),
             Fault::PowerLossAfterRoll => self.cut_power_after_roll(),
             Fault::VanishedFollowers => self.silence_followers(&partition),
             Fault::NewDisk if !self.may_destroy(id) => self.kill(id),
@@ -243,10 +268,7 @@ impl Injector<'_> {
             Fault::FlippedBit => {}
             Fault::FullDisk => self.fill_disk(id),
             Fault::Pause => self.world.pause(id, duration_ms()),
-            Fault::StalledThread => {
-                let name = pick(&["metadata-loader", "metadata-loader", "raft", "log-background"]);
-                self.world.stall_thread(id, name, duration_ms());
-            }
+            Fault::StalledThread => self.world.stall_thread(id, pick(&STALLED_THREADS), duration_ms()),
             Fault::ClockJump => self.move_clock(id),
             Fault::Cut => self.cut_off(id, nodes),
             Fault::Reset => {
@@ -256,9 +278,8 @@ impl Injector<'_> {
                 self.world.network.reset(chosen);
             }
             Fault::SlowNetwork => self.change_network(),
-            Fault::Reassignment => {
-                self.world
-                    .spawn(async |mut admin| admin.reassign(partition).await);
+            Fault::Reassignment | Fault::RemovedLeader | Fault::CancelledReassignment => {
+                self.reassign(fault, id, partition);
             }
             Fault::DeletedRecords if *partition.topic == *PLAIN.name => {
                 self.world
@@ -296,6 +317,10 @@ impl Injector<'_> {
 
     /// Whether the node's disk may lose data, because what matters in this run has a copy elsewhere.
     fn may_destroy(&self, id: HostId) -> bool {
+        self.may_suffer(id, Destruction::OfAny)
+    }
+
+    fn may_suffer(&self, id: HostId, kind: Destruction) -> bool {
         if !levels::has_epochs_in_fetches(self.world) {
             return false;
         }
@@ -305,6 +330,7 @@ impl Injector<'_> {
         let image = self.world.metadata();
         let mut partitions = image.topics.partitions();
         if self.world.setup.replicas == 1
+            && (kind == Destruction::OfAny || !self.world.setup.has_durable_acks)
             && partitions
                 .any(|(topic, _, it)| &*topic.name == REMOTE_LOG_METADATA_TOPIC && it.replicas.contains(&id))
         {
@@ -314,7 +340,7 @@ impl Injector<'_> {
         self.world
             .invariants
             .borrow()
-            .can_spare(id, &self.world.machines, matters)
+            .can_spare(id, &self.world.machines, kind, matters)
     }
 
     /// A replica is repaired only from an intact copy, and only if the ISR can do without it meanwhile.
@@ -335,15 +361,53 @@ impl Injector<'_> {
             .after(pick(&[20, 500, 5000, 5000]), Sequel::KillIfStopping(id));
     }
 
+    /// Half of the time, the followers have records by then that this leader has yet to make durable, and
+    /// the next power loss is aimed at its successor.
+    fn cut_power_of_one(&mut self, id: HostId, partition: TopicPartition) {
+        if fastrand::bool() {
+            let stall_ms = fastrand::i64(20..200);
+            for name in ["log-journal", "log-sync"] {
+                self.world.stall_thread(id, name, stall_ms + 200);
+            }
+            self.world.run_for(stall_ms);
+            let sequel = Sequel::Strike(pick(&FAULTS_AMID_FAILOVERS), id, partition);
+            self.sequels.after(duration_ms(), sequel);
+        }
+        self.cut_power_together(&[id]);
+    }
+
+    /// Half of the time, the first node is in the middle of a turn. The store could not undo the rest of it.
+    fn cut_power_together(&mut self, ids: &[HostId]) {
+        if self.world.setup.tiers.is_none() && fastrand::bool() {
+            self.world.interrupt(ids[0], fastrand::u64(..pick(&[4, 40])));
+        }
+        ids.iter().for_each(|id| self.cut_power(*id));
+    }
+
     fn cut_power(&mut self, id: HostId) {
-        if !self.may_destroy(id) {
+        if !self.may_suffer(id, Destruction::OfUnsynced) {
             return self.kill(id);
         }
         let duration_ms = duration_ms();
-        self.world.cut_power(id);
+        match fastrand::u8(..3) {
+            0 => self.world.cut_power_at_worst(id),
+            _ => self.world.cut_power(id),
+        }
         self.world.restart_after(id, duration_ms);
         self.sequels
             .after(fastrand::i64(0..=duration_ms), Sequel::PowerOn(id));
+    }
+
+    fn reassign(&mut self, fault: Fault, id: HostId, partition: TopicPartition) {
+        if fastrand::bool() {
+            let sequel = Sequel::Strike(pick(&FAULTS_AMID_REASSIGNMENTS), id, partition.clone());
+            self.sequels.after(fastrand::i64(0..pick(&[60, 600])), sequel);
+        }
+        self.world.spawn(async move |mut admin| match fault {
+            Fault::RemovedLeader => admin.remove_leader(partition).await,
+            Fault::CancelledReassignment => admin.reassign_to(&partition, None).await,
+            _ => admin.reassign(partition).await,
+        });
     }
 
     /// No other fault begins meanwhile, so that the leader has the time to draw its conclusions.

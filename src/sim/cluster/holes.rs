@@ -25,7 +25,7 @@ pub fn has_unflushed_roll(world: &World, id: i32) -> bool {
 /// segment, and returns before B. The log of A looks longer, but the log of B must win. `variant` chooses one
 /// of the setups of the cluster.
 fn longer_log_has_a_hole(variant: u64) {
-    let mut scene = Scene::new(variant, &[A, B]);
+    let mut scene = Scene::without_durable_acks(variant, &[A, B]);
     let name = COMPACTED.partition(0);
     let mut producer = scene.world.complete("a topic is created", async |mut client| {
         client.create_topic(COMPACTED, || vec![A, B]).await;

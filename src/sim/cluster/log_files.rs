@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use uuid::Uuid;
 
 use super::setup::DATA_DIRS;
@@ -11,6 +11,10 @@ use kavka_io::sim_disk::SimDisk;
 use kavka_log::checkpoint::parse_partition_metadata;
 use kavka_log::{Folder, FolderKind, TopicPartition};
 use kavka_record::{BatchHeader, Batches, crc_is_valid};
+
+const JOURNAL: &str = ".kavka_journal";
+const ENTRY_MAGIC: &[u8] = b"\xF7KJ\x01";
+const ENTRY_HEADER_BYTES: usize = 44;
 
 pub struct SegmentFile {
     pub path: PathBuf,
@@ -72,38 +76,94 @@ pub fn future_batches(disk: &SimDisk, partition: &TopicPartition) -> Vec<StoredB
 
 /// The segments of the longest log with this name.
 pub fn segments(disk: &SimDisk, partition: &TopicPartition) -> Vec<SegmentFile> {
-    longest(disk, folders_of(disk, partition))
+    longest(disk, folders_of(disk, partition), segments_in)
 }
 
 /// Like [`segments`], but without the folders that name another topic id.
 pub fn segments_of_topic(disk: &SimDisk, partition: &TopicPartition, topic_id: Uuid) -> Vec<SegmentFile> {
+    longest(disk, folders_of_topic(disk, partition, topic_id), segments_in)
+}
+
+/// Like [`segments_of_topic`], but with the bytes that a start would put back from the journal.
+pub fn replayed_segments(disk: &SimDisk, partition: &TopicPartition, topic_id: Uuid) -> Vec<SegmentFile> {
+    longest(
+        disk,
+        folders_of_topic(disk, partition, topic_id),
+        |disk, folder| read_segments(disk, folder, &journal_entries(disk, folder)),
+    )
+}
+
+fn folders_of_topic(disk: &SimDisk, partition: &TopicPartition, topic_id: Uuid) -> Vec<PathBuf> {
     let id_in = |folder: &PathBuf| {
         let bytes = disk.read(&folder.join("partition.metadata")).ok()?;
         parse_partition_metadata(str::from_utf8(&bytes).ok()?).ok()?
     };
     let mut folders = folders_of(disk, partition);
     folders.retain(|folder| id_in(folder).is_none_or(|id| id == topic_id));
-    longest(disk, folders)
+    folders
 }
 
-fn longest(disk: &SimDisk, folders: Vec<PathBuf>) -> Vec<SegmentFile> {
+fn longest(
+    disk: &SimDisk,
+    folders: Vec<PathBuf>,
+    read: fn(&SimDisk, &Path) -> Vec<SegmentFile>,
+) -> Vec<SegmentFile> {
     let end_of = |segment: &SegmentFile| {
         let last = segment.batches.last();
         last.map_or(segment.base_offset, |batch| batch.header.next_offset())
     };
-    let logs = folders.iter().map(|folder| segments_in(disk, folder));
+    let logs = folders.iter().map(|folder| read(disk, folder));
     logs.max_by_key(|segments| segments.last().map(end_of))
         .unwrap_or_default()
 }
 
+struct JournalEntry {
+    base_offset: i64,
+    position: usize,
+    bytes: Bytes,
+}
+
+/// The whole entries of the log directory's journal whose mark is in this folder.
+fn journal_entries(disk: &SimDisk, folder: &Path) -> Vec<JournalEntry> {
+    let journal = Bytes::from(disk.read(&folder.with_file_name(JOURNAL)).unwrap_or_default());
+    let entry_at = |start: usize| {
+        let mut header = journal
+            .get(start..start + ENTRY_HEADER_BYTES)?
+            .strip_prefix(ENTRY_MAGIC)?;
+        let (checksum, length, mark) = (header.get_u32(), header.get_u32() as usize, header.get_i64());
+        let content = start + ENTRY_HEADER_BYTES..start + ENTRY_HEADER_BYTES + length;
+        let is_whole = crc32c::crc32c(journal.get(start + 8..content.end)?) == checksum;
+        let is_marked = disk.exists(&folder.join(format!("{mark:020}.snapshot.deleted")));
+        (is_whole && is_marked).then(|| JournalEntry {
+            base_offset: header.get_i64(),
+            position: header.get_u64() as usize,
+            bytes: journal.slice(content),
+        })
+    };
+    let starts = (0..)
+        .zip(journal.iter())
+        .filter(|(_, byte)| **byte == ENTRY_MAGIC[0]);
+    starts.filter_map(|(start, _)| entry_at(start)).collect()
+}
+
 pub fn segments_in(disk: &SimDisk, folder: &Path) -> Vec<SegmentFile> {
+    read_segments(disk, folder, &[])
+}
+
+fn read_segments(disk: &SimDisk, folder: &Path, journaled: &[JournalEntry]) -> Vec<SegmentFile> {
     let mut names = disk.list(folder).unwrap_or_default();
     names.sort();
     let segment = |(name, _): (PathBuf, bool)| {
         let base_offset = name.to_str()?.strip_suffix(".log")?.parse().ok()?;
         let path = folder.join(name);
+        let mut bytes = disk.read(&path).ok()?;
+        for entry in journaled.iter().filter(|entry| entry.base_offset == base_offset) {
+            let end = entry.position + entry.bytes.len();
+            bytes.resize(end.max(bytes.len()), 0);
+            bytes[entry.position..end].copy_from_slice(&entry.bytes);
+        }
         Some(SegmentFile {
-            batches: StoredBatch::all_in(&disk.read(&path).ok()?.into()).collect(),
+            batches: StoredBatch::all_in(&bytes.into()).collect(),
             base_offset,
             path,
         })

@@ -155,6 +155,7 @@ impl Machine {
             }
             process.end((link, remains));
             // The disk then works again. It keeps all writes, and releases the locks of the process.
+            self.disk.rewind();
             self.disk.heal();
             self.disk.crash_process();
         }

@@ -23,6 +23,7 @@
 mod bucket;
 mod clocks_test;
 mod default_replication_test;
+mod durable_acks_test;
 mod faults;
 mod full_disks_test;
 mod holes;
@@ -96,6 +97,7 @@ fn simulate_with_operator(seed: u64) {
 
 fn run(mut setup: Setup, choose: fn(&Setup) -> Vec<Box<dyn Workload>>) {
     setup.timings = timings::draw(&setup);
+    setup.has_durable_acks &= fastrand::u8(..8) > 0;
     let mut world = World::start(setup);
     for machine in world.machines.values_mut() {
         machine.slowness = (Duration::from_millis(pick(&[0, 2, 2, 10])), pick(&[0, 5, 30]));

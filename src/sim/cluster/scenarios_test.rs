@@ -46,14 +46,19 @@ const WITH_ELR_AND_FAST_FAILOVER: u64 = 3;
 
 pub(super) struct Scene {
     pub world: World,
-    name: TopicPartition,
+    pub name: TopicPartition,
     /// The next record of the producer of x.
-    producer: Sequence,
+    pub producer: Sequence,
 }
 
 impl Scene {
     pub fn new(variant: u64, replicas: &[i32]) -> Self {
         Self::with(variant, replicas, |_| {})
+    }
+
+    /// For the accidents in which a power loss takes x from its leader.
+    pub fn without_durable_acks(variant: u64, replicas: &[i32]) -> Self {
+        Self::with(variant, replicas, |setup| setup.has_durable_acks = false)
     }
 
     pub fn with(variant: u64, replicas: &[i32], change: fn(&mut Setup)) -> Self {
@@ -72,6 +77,7 @@ impl Scene {
             timings: Timings::new(),
             segment_bytes: 100_000,
             syncs_appends: false,
+            has_durable_acks: true,
             log_dir_count: 1,
             tiers: None,
             first_level: None,
@@ -100,12 +106,12 @@ impl Scene {
         registration(&self.world.metadata(), &self.name).unwrap().clone()
     }
 
-    fn await_partition(&mut self, what: &str, condition: impl Fn(&PartitionRegistration) -> bool) {
+    pub fn await_partition(&mut self, what: &str, condition: impl Fn(&PartitionRegistration) -> bool) {
         let holds = |world: &World| condition(registration(&world.metadata(), &self.name).unwrap());
         self.world.run_until(what, holds);
     }
 
-    fn await_leader(&mut self, id: i32) {
+    pub fn await_leader(&mut self, id: i32) {
         self.await_partition(&format!("{id} leads"), |partition| partition.leader == id);
         self.world.run_for(100);
     }
@@ -153,7 +159,7 @@ impl Scene {
     }
 
     /// Makes one attempt at this broker.
-    fn produce(&mut self, id: i32, mut producer: Sequence, value: u64) -> Result<i64, ErrorCode> {
+    pub fn produce(&mut self, id: i32, mut producer: Sequence, value: u64) -> Result<i64, ErrorCode> {
         let name = self.name.clone();
         self.world
             .complete("the attempt has ended", async move |mut client| {
@@ -183,7 +189,7 @@ impl Scene {
 }
 
 /// With few seeds, only the variant with the default settings runs.
-fn variants() -> impl Iterator<Item = u64> {
+pub(super) fn variants() -> impl Iterator<Item = u64> {
     (0..VARIANTS)
         .filter(|variant| !kavka_test_support::seeds::are_few() || *variant == WITH_ELR_AND_FAST_FAILOVER)
 }
@@ -193,7 +199,7 @@ pub(super) fn passes(scenario: impl FnOnce(u64) + Send + 'static) {
     variants().for_each(|variant| simulation.expect_success(variant));
 }
 
-fn loses_records_without(rule: Rule, scenario: fn(u64)) {
+pub(super) fn loses_records_without(rule: Rule, scenario: fn(u64)) {
     let simulation = Isolated::new(move |variant| {
         switch_off(Some(rule));
         scenario(variant);
@@ -356,7 +362,7 @@ fn records_are_lost_if_logs_are_not_compared() {
 #[test]
 fn early_fencing_of_the_last_intact_replica_loses_nothing() {
     passes(|variant| {
-        let mut scene = Scene::new(variant, &[A, B]);
+        let mut scene = Scene::without_durable_acks(variant, &[A, B]);
         scene.world.kill(A);
         scene.restart_until_unfenced(A);
         scene.await_partition("A is in sync", |partition| partition.isr.len() == 2);
@@ -426,7 +432,7 @@ fn records_are_lost_if_a_broker_without_them_counts_as_clean() {
 }
 
 fn last_leader_loses_power_while_its_follower_is_away(variant: u64) {
-    let mut scene = Scene::new(variant, &[A, B]);
+    let mut scene = Scene::without_durable_acks(variant, &[A, B]);
     scene.kill_until_fenced(B);
     scene.lose_power_and_records(A);
     for _ in 0..2 {
@@ -453,7 +459,7 @@ fn records_are_lost_if_absent_replicas_are_not_awaited() {
 #[test]
 fn report_of_a_log_that_has_lost_records_since_does_not_count() {
     passes(|variant| {
-        let mut scene = Scene::new(variant, &[A, B]);
+        let mut scene = Scene::without_durable_acks(variant, &[A, B]);
         scene.kill_until_fenced(B);
         let log = scene.world.invariants.borrow_mut().partition(&scene.name).log(A);
         log.unwrap().flush().unwrap();

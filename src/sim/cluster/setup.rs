@@ -137,6 +137,8 @@ pub struct Setup {
     pub segment_bytes: i32,
     /// A leader then syncs while its followers copy.
     pub syncs_appends: bool,
+    /// Without this, a power loss may take a record that was acknowledged with `acks=all`.
+    pub has_durable_acks: bool,
     pub log_dir_count: usize,
     pub tiers: Option<Tiers>,
     /// The cluster is formatted at this old `metadata.version`, with all other features off. `levels` raises
@@ -174,6 +176,7 @@ impl Setup {
             timings: Timings::new(),
             segment_bytes: pick(&[1000, 2500, 100_000]),
             syncs_appends: fastrand::u8(..6) == 0,
+            has_durable_acks: true,
             log_dir_count: pick(&[1, 1, 1, 1, 2, 3]),
             tiers: None,
             first_level: None,
@@ -226,7 +229,7 @@ impl Setup {
         match hazard {
             Hazard::LostMarker => {
                 setup.has_transactions_v2 |= fastrand::bool();
-                setup.syncs_appends = false;
+                (setup.syncs_appends, setup.has_durable_acks) = (false, false);
             }
             Hazard::DamagedOnlyCopy => {
                 (setup.replicas, setup.min_isr, setup.segment_bytes) = (1, 1, pick(&[500, 1000, 2500]));
@@ -283,6 +286,7 @@ impl Setup {
             ("broker.session.timeout.ms", self.session_ms.to_string()),
             ("replica.lag.time.max.ms", self.replica_lag_ms.to_string()),
             ("kavka.fast.failover.enable", self.has_fast_failover.to_string()),
+            ("kavka.durable.acks.enable", self.has_durable_acks.to_string()),
         ];
         // A later setting replaces an earlier one with the same key.
         let mut properties = BTreeMap::new();

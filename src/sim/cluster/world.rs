@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::bucket::SimBucket;
-use super::invariants::Invariants;
+use super::invariants::{Destruction, Invariants};
 use super::log_files;
 use super::machine::{Guest, Machine, NEVER, RunningNode};
 use super::process::Process;
@@ -27,6 +27,7 @@ pub const CLIENTS: HostId = 0;
 const PATIENCE_MS: i64 = 30_000;
 const SHUTDOWN_MS_MAX: i64 = 60_000;
 const RESTART_AFTER_FAILURE_MS: i64 = 500;
+const INTERRUPTION_WAIT_MS: i64 = 200;
 
 pub struct World {
     pub setup: Rc<Setup>,
@@ -175,6 +176,11 @@ impl World {
     }
 
     pub fn end_turn(&mut self, id: HostId) {
+        // The rest of such a turn has never happened, so nobody may see what the node has done or sent in it.
+        if self.machines[&id].disk.is_interrupted() {
+            self.network.power_off(id);
+            return self.kill(id);
+        }
         self.invariants.borrow_mut().observe(id, &self.machines);
         self.handle_exit(id);
     }
@@ -255,10 +261,32 @@ impl World {
     /// `choose` can change what the power loss has left on the disk.
     pub fn cut_power_and(&mut self, id: HostId, choose: impl FnOnce(&SimDisk)) {
         self.network.power_off(id);
-        self.destroy(id, "loses power", |disk| {
+        self.destroy(id, "loses power", Destruction::OfUnsynced, |disk| {
             disk.lose_power(fastrand::u64(..));
             choose(disk);
         });
+    }
+
+    pub fn cut_power_at_worst(&mut self, id: HostId) {
+        self.network.power_off(id);
+        let what = "loses power, and all that is not synced";
+        self.destroy(id, what, Destruction::OfUnsynced, |disk| {
+            disk.drop_unsynced();
+            disk.lose_power(0);
+        });
+    }
+
+    /// Ends the node in the middle of a turn, after so many changes of its disk, unless they take too long.
+    pub fn interrupt(&mut self, id: HostId, changes: u64) {
+        let end_ms = now_ms() + INTERRUPTION_WAIT_MS;
+        if self.node(id).is_some() {
+            note(format_args!("node {id} is to end after {changes} changes"));
+            self.machine(id).disk.interrupt_after(changes);
+        }
+        while self.node(id).is_some() && now_ms() < end_ms {
+            self.tick();
+        }
+        self.machine(id).disk.rewind();
     }
 
     /// Empties the log directories. A node that is no voter loses its metadata too. Of three dynamic voters,
@@ -272,7 +300,7 @@ impl World {
             self.lost_voter = Some(id);
         }
         let loses_metadata = !is_voter || self.lost_voter == Some(id);
-        self.destroy(id, "gets a new disk", |disk| {
+        self.destroy(id, "gets a new disk", Destruction::OfAny, |disk| {
             for dir in setup.log_dirs() {
                 disk.remove_dir_all(Path::new(dir)).unwrap();
             }
@@ -286,7 +314,8 @@ impl World {
 
     pub fn replace_log_dir(&mut self, id: HostId, dir: &Path) {
         let setup = self.setup.clone();
-        self.destroy(id, &format!("gets a new disk for {}", dir.display()), |disk| {
+        let what = format!("gets a new disk for {}", dir.display());
+        self.destroy(id, &what, Destruction::OfAny, |disk| {
             disk.remove_dir_all(dir).unwrap();
             // The limit is lifted meanwhile, so that the formatting cannot find the disk full.
             let capacity = disk.space(dir).ok().map(|space| space.total_bytes);
@@ -302,15 +331,16 @@ impl World {
                 disk.remove_dir_all(&folder).unwrap();
             }
         };
-        self.destroy(id, &format!("loses the folder of {partition}"), remove);
+        let what = format!("loses the folder of {partition}");
+        self.destroy(id, &what, Destruction::OfAny, remove);
     }
 
     /// Ends the node and destroys data on its disk. The invariants learn which records that costs.
-    fn destroy(&mut self, id: HostId, what: &str, destroy: impl FnOnce(&SimDisk)) {
+    fn destroy(&mut self, id: HostId, what: &str, kind: Destruction, destroy: impl FnOnce(&SimDisk)) {
         note(format_args!("node {id} {what}"));
         self.machine(id).starts_at_ms = NEVER;
         self.end_process(id);
         let mut invariants = self.invariants.borrow_mut();
-        invariants.observe_destruction(id, &self.machines, destroy);
+        invariants.observe_destruction(id, &self.machines, kind, destroy);
     }
 }

@@ -9,7 +9,7 @@ use crate::support::node::Node;
 use crate::support::topic;
 
 #[test]
-fn missing_logs_are_advice_that_tells_a_sure_loss_from_a_possible_one() {
+fn missing_logs_are_trouble_if_the_loss_is_sure_and_advice_if_it_is_possible() {
     let mut cluster = Cluster::formatted(&[(1, "broker,controller"), (2, "broker")], &[]).started();
     let topics = [("copied", &[1, 2][..]), ("invoices", &[2]), ("orders", &[2])];
     for (name, replicas) in topics {
@@ -26,7 +26,7 @@ fn missing_logs_are_advice_that_tells_a_sure_loss_from_a_possible_one() {
     let gauges = Gauges::start(node);
     assert_eq!(
         operator.sees("log_shortened", ": invoices-0 and orders-0.").json["level"],
-        "advice"
+        "trouble"
     );
     let copied = operator.sees("log_shortened", ": copied-0.").json;
     assert!(copied["level"] == "advice" && copied.to_string().contains("if another replica was in sync"));

@@ -16,6 +16,9 @@ use super::ports::Port;
 /// How long a test waits for a condition before it fails.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
+/// Only tests of crashes and disks have this default of a node, so that the others do not wait for syncs.
+pub const DURABLE_ACKS: (&str, &str) = ("kavka.durable.acks.enable", "true");
+
 /// A running node.
 pub struct Node {
     child: Option<Child>,
@@ -128,7 +131,7 @@ impl Node {
              log.dirs={data}\nkavka.auto.format.enable=true\n\
              offsets.topic.num.partitions=5\noffsets.topic.replication.factor=1\n\
              transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
-             group.initial.rebalance.delay.ms=0\n",
+             group.initial.rebalance.delay.ms=0\nkavka.durable.acks.enable=false\n",
             port = self.port,
             controller = self.controller_port,
             data = self.data().display(),

@@ -1,4 +1,4 @@
-//! `.kavka_journal`, the file of a log directory in which one sync makes the newest bytes of many logs durable.
+//! `.kavka_journal`, the file of a log directory in which one sync makes the new bytes of many logs durable.
 //!
 //! The file is a ring. It grows ahead of its entries and is then used again, so that a sync rarely has to
 //! write the file system's metadata. An entry is overwritten only after its segment was synced. That begins
@@ -25,7 +25,7 @@ const RING_BYTES_MAX: u64 = 128 << 20;
 const VOLUME_SHARE: u64 = 64;
 /// A simulation has few records, and must fill the ring all the same.
 const SIMULATED_RING_BYTES: u64 = 32 << 10;
-const PAGE_BYTES: u64 = 4096;
+pub(super) const PAGE_BYTES: u64 = 4096;
 const GROWTH_BYTES: u64 = 256 << 10;
 /// This keeps the buffer small, and each of its logs from waiting long for the bytes of the others.
 const GROUP_BYTES_MAX: u64 = 4 << 20;

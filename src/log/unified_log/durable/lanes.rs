@@ -115,14 +115,20 @@ impl Worker for LaneWorker {
 }
 
 fn write_journal(dir: &Arc<LogDir>, logs: VecDeque<Weak<UnifiedLog>>) {
-    let mut logs = logs.iter().filter_map(Weak::upgrade).peekable();
+    let logs = logs.iter().filter_map(Weak::upgrade);
+    let mut logs = logs
+        .inspect(|log| log.durability.state.lock().is_being_journaled = true)
+        .peekable();
     while logs.peek().is_some() {
         let mut journal = dir.lanes.journal.lock();
         let outcome = journal.write(dir, &mut logs);
         journal.release_if_due(dir);
         drop(journal);
         let (may_wait, fits_journal) = (false, false);
-        (outcome.refused.iter()).for_each(|log| dir.lanes.add(log, fits_journal));
+        for log in &outcome.refused {
+            log.durability.state.lock().is_being_journaled = false;
+            dir.lanes.add(log, fits_journal);
+        }
         outcome.durable.iter().for_each(|log| log.leave_lane(may_wait));
     }
 }

@@ -1,6 +1,6 @@
 //! Puts the records that a leader acknowledges with `acks=all` on stable storage, at little cost.
 //!
-//! Such an append raises the log's *required end*, and the high watermark waits until the *durable end* has
+//! Such an append raises the log's *required end*, and the high watermark waits until the durable end has
 //! reached that. All records below the durable end survive a power loss, whoever has appended them, because a
 //! record is worth nothing behind a hole. `lanes` raises it in one of two ways:
 //!
@@ -9,7 +9,7 @@
 //!   segment, because the journal only completes files whose names are durable.
 //!
 //! A journal entry says which bytes lie at a position of a segment, and `replay` writes them there again. It
-//! names its log by the *journal mark*, an empty file with a random name in the log's folder. Whatever
+//! names its log by the journal mark, an empty file with a random name in the log's folder. Whatever
 //! changes bytes of a segment removes the mark first, and that voids all entries of the log. A new folder has
 //! no mark. Apache Kafka and older versions of kavka remove it at their start, because it is named like a
 //! deleted file. So each entry whose mark exists is true, and neither its age nor its order matters.
@@ -71,6 +71,10 @@ struct State {
     mark: Option<Mark>,
     /// True while a lane has the log in its queue, or works on it.
     is_in_lane: bool,
+    /// True while the journal's lane works on it.
+    is_being_journaled: bool,
+    /// The end stays where it is until this commit epoch is stored.
+    unstored_epoch: Option<i32>,
     listener: Option<Weak<dyn DurableEndListener>>,
 }
 
@@ -99,6 +103,8 @@ impl Durability {
                 end: LogOffsetMetadata::offset_only(recovery_point),
                 mark: None,
                 is_in_lane: false,
+                is_being_journaled: false,
+                unstored_epoch: None,
                 listener: None,
             }),
         }
@@ -107,10 +113,15 @@ impl Durability {
     fn raise(&self, state: &mut State, end: LogOffsetMetadata) {
         // Of two ends with one offset, that in the later segment serves the next append.
         let rank = |it: LogOffsetMetadata| (it.message_offset, it.segment_base_offset);
-        if rank(end) > rank(state.end) {
+        if rank(end) > rank(state.end) && state.unstored_epoch.is_none() {
             state.end = end;
             self.end_offset.store(end.message_offset, Ordering::SeqCst);
         }
+    }
+
+    fn lower(&self, state: &mut State, offset: i64) {
+        state.end = LogOffsetMetadata::offset_only(offset.min(state.end.message_offset));
+        self.end_offset.store(state.end.message_offset, Ordering::SeqCst);
     }
 
     fn is_behind(&self) -> bool {
@@ -150,6 +161,44 @@ impl UnifiedLog {
         false
     }
 
+    /// The last record counts as durable only once `epoch` is stored as the commit epoch
+    /// (`dirs/commit_epoch.rs`). A call of `require_durable` must follow.
+    #[doc(hidden)]
+    pub fn require_commit_epoch(&self, epoch: i32) {
+        if self.files.context.has_durable_acks() && self.commit_epoch() < epoch {
+            let (mut state, last_offset) = (self.durability.state.lock(), self.log_end_offset() - 1);
+            self.durability
+                .lower(&mut state, self.high_watermark().min(last_offset));
+            state.unstored_epoch = Some(epoch);
+            self.durability
+                .required_end
+                .fetch_max(last_offset + 1, Ordering::SeqCst);
+        }
+    }
+
+    /// 0 if the log has none.
+    #[doc(hidden)]
+    pub fn commit_epoch(&self) -> i32 {
+        let unstored = self.durability.state.lock().unstored_epoch;
+        self.files.commit_epoch().max(unstored.unwrap_or(0))
+    }
+
+    /// On a full disk the log does without it.
+    #[doc(hidden)]
+    pub fn store_commit_epoch(&self, epoch: i32) -> Result<(), LogError> {
+        // The deletion of a log removes its folder only after a close, which waits for this lock.
+        let _flushing = self.flushing.lock();
+        if !self.is_closed() {
+            unless_disk_full(self.files.store_commit_epoch(epoch))?;
+        }
+        self.durability
+            .state
+            .lock()
+            .unstored_epoch
+            .take_if(|it| *it <= epoch);
+        Ok(())
+    }
+
     /// Comes before the new log end is shown to anybody, and `enter_lane` after that.
     pub(super) fn require_durable_append(&self, end_offset: i64) {
         // Only a simulation switches the rule off.
@@ -160,7 +209,8 @@ impl UnifiedLog {
         self.durability.required_end.store(end_offset, Ordering::SeqCst);
     }
 
-    pub(super) fn enter_lane(&self) {
+    #[doc(hidden)]
+    pub fn enter_lane(&self) {
         if !self.durability.is_behind() {
             return;
         }
@@ -174,25 +224,29 @@ impl UnifiedLog {
 
     /// Records that have arrived meanwhile send the log into a lane again.
     fn leave_lane(&self, may_wait: bool) {
-        let listener = self
-            .durability
-            .state
-            .lock()
-            .listener
-            .as_ref()
-            .and_then(Weak::upgrade);
-        if listener.is_some_and(|listener| !listener.on_durable_end_raised(may_wait)) {
+        let mut state = self.durability.state.lock();
+        (state.is_in_lane, state.is_being_journaled) = (false, false);
+        let listener = state.listener.as_ref().and_then(Weak::upgrade);
+        drop(state);
+        if listener.is_none_or(|listener| listener.on_durable_end_raised(may_wait)) {
+            self.enter_lane();
+        } else if !std::mem::replace(&mut self.durability.state.lock().is_in_lane, true) {
             let fits_journal = false;
-            return self.log_dir().lanes.add(self, fits_journal);
+            self.log_dir().lanes.add(self, fits_journal);
         }
-        self.durability.state.lock().is_in_lane = false;
-        self.enter_lane();
     }
 
-    /// While the log waits for a lane, this changes as long as the disk of its directory works.
+    /// While the log needs a lane, this changes as long as the disk works. A queue can be long, and so can
+    /// the sync of a large segment, so there a log goes by the progress of the others.
     pub(super) fn progress_of_lanes(&self) -> Option<i64> {
-        let is_waiting = self.durability.is_behind() && self.durability.state.lock().is_in_lane;
-        is_waiting.then(|| self.log_dir().lanes.progress())
+        let state = self
+            .durability
+            .is_behind()
+            .then(|| self.durability.state.lock())?;
+        state.is_in_lane.then(|| match state.is_being_journaled {
+            true => state.end.message_offset,
+            false => -self.log_dir().lanes.progress(),
+        })
     }
 
     /// `None` if the segments have to be synced instead.
@@ -238,6 +292,7 @@ impl UnifiedLog {
         let writer = self.lock_open()?;
         let (truncations, end) = (self.truncations(), self.log_end.load());
         drop(writer);
+        let unstored_epoch = self.durability.state.lock().unstored_epoch;
         let mut new_mark = None;
         if self.durability.state.lock().mark.is_none() {
             let number = self.random_mark();
@@ -245,6 +300,7 @@ impl UnifiedLog {
             new_mark = unless_disk_full(self.create_mark(number))?.then_some(number);
         }
         self.sync_records_from(self.durable_end_offset())?;
+        unstored_epoch.map_or(Ok(()), |epoch| self.store_commit_epoch(epoch))?;
         self.sync_names()?;
         let mut state = self.durability.state.lock();
         if self.truncations() == truncations {
@@ -294,7 +350,7 @@ impl UnifiedLog {
         self.sync_records_from(self.recovery_point())
     }
 
-    /// Durably voids the log's entries, before bytes change in the segment at `base_offset` or an earlier one.
+    /// Durably voids the log's entries, before bytes change in the segment at `base_offset` or before it.
     pub(super) fn leave_journal(&self, base_offset: i64) -> Result<(), LogError> {
         let is_affected = |mark: &mut Mark| mark.first_base_offset <= base_offset;
         let Some(mark) = self.durability.state.lock().mark.take_if(is_affected) else {
@@ -312,9 +368,9 @@ impl UnifiedLog {
     pub(super) fn lower_durable_end(&self, offset: i64) -> Result<(), LogError> {
         self.leave_journal(i64::MAX)?;
         let mut state = self.durability.state.lock();
-        state.end = LogOffsetMetadata::offset_only(offset.min(state.end.message_offset));
         self.durability.required_end.store(0, Ordering::SeqCst);
-        (self.durability.end_offset).store(state.end.message_offset, Ordering::SeqCst);
+        self.durability.lower(&mut state, offset);
+        state.unstored_epoch = None;
         Ok(())
     }
 

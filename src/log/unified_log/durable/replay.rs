@@ -1,14 +1,14 @@
 //! Writes the entries of a journal back into their segments, before a start loads any log of the directory.
 //!
 //! The recovery then checks those bytes like all others. An entry that is torn or damaged leaves a log that
-//! ends early. If a later entry of that log is whole, the log has lost durable records, and the start says so.
+//! ends early. If a later entry of that log is whole, durable records are lost, and the start says so.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use super::entries::{self, ENTRY_BYTES_MAX, Place};
-use super::journal::JOURNAL;
+use super::journal::{JOURNAL, PAGE_BYTES};
 use super::lanes::SYNCING_THREADS_MAX;
 use super::mark_in;
 use crate::LogError;
@@ -17,7 +17,7 @@ use crate::dirs::folder::Folder;
 use crate::dirs::partition_files::{FileKind, file_name};
 use crate::error::is_unreadable;
 use crate::manager::in_parallel;
-use kavka_io::disk::{OpenMode, is_inaccessible};
+use kavka_io::disk::OpenMode;
 use kavka_telemetry::{info, warn};
 
 const WINDOW_BYTES: usize = 8 << 20;
@@ -99,14 +99,19 @@ impl LogDir {
         let length = file.len().map_err(failed)?;
         let mut window = vec![0; (WINDOW_BYTES + ENTRY_BYTES_MAX).min(length as usize)];
         for position in (0..length).step_by(WINDOW_BYTES) {
-            match file.read_at(&mut window, position) {
-                Ok(count) => work(&window[..count])?,
-                // The segments still have these bytes, unless the power was lost too.
+            let count = match file.read_at(&mut window, position) {
+                // The segments still have the bytes of a bad block, unless the power was lost too.
                 Err(error) if is_unreadable(&error) => {
-                    warn!("cannot read all of {}: {error}", path.display())
+                    warn!("cannot read all of {}: {error}", path.display());
+                    window.fill(0);
+                    for (page, bytes) in (0..).zip(window.chunks_mut(PAGE_BYTES as usize)) {
+                        let _ = file.read_at(bytes, position + page * PAGE_BYTES);
+                    }
+                    window.len()
                 }
-                Err(error) => return Err(failed(error)),
-            }
+                count => count.map_err(failed)?,
+            };
+            work(&window[..count])?;
         }
         Ok(())
     }
@@ -143,13 +148,10 @@ fn add_to(runs: &mut Runs, Place { position, .. }: Place, bytes: &[u8]) {
     }
 }
 
-/// Retention deletes segments whatever the journal has. The loading of a log deals with any other cause.
+/// Retention deletes segments whatever the journal has.
 fn unless_gone(result: io::Result<()>) -> io::Result<()> {
-    result.or_else(|error| {
-        if is_inaccessible(&error) {
-            Ok(())
-        } else {
-            Err(error)
-        }
-    })
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
 }

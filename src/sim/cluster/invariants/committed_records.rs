@@ -2,13 +2,16 @@
 //! faults left it on no replica, or the cluster allows unclean elections.
 //!
 //! A batch is committed when a leader's high watermark has passed it. That includes every batch that was
-//! acknowledged with `acks=all`.
+//! acknowledged with `acks=all`. With durable acknowledgements, no power loss excuses such a batch, or any
+//! before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
 use super::super::log_files::StoredBatch;
+use super::super::setup::Setup;
+use super::super::workloads::producers::has_one_ack;
 use crate::isolation::note;
 use kavka_log::{TopicPartition, UnifiedLog};
 use kavka_record::control_record::{ControlRecordType, control_type_of};
@@ -26,6 +29,11 @@ pub struct CommittedRecords {
     pub end_offset: i64,
     /// The batches from this offset on may be lost. `i64::MAX` excuses none.
     excused_from: i64,
+    /// No power loss excuses the batches below this offset. Only the loss of synced bytes lowers it.
+    pub durable_end: i64,
+    /// True if a replica has lost synced bytes since the last commit of a batch with `acks=all`.
+    pub has_lost_synced_copy: bool,
+    has_durable_acks: bool,
     has_unclean_elections: bool,
     /// After a loss, offsets are used again, and replicas and clients may contradict each other for a while.
     pub has_lost: bool,
@@ -35,12 +43,16 @@ pub struct CommittedRecords {
 }
 
 impl CommittedRecords {
-    pub fn new(name: TopicPartition, has_unclean_elections: bool) -> Self {
+    pub fn new(name: TopicPartition, setup: &Setup) -> Self {
+        let has_unclean_elections = setup.has_unclean_elections;
         Self {
             name,
             batches: BTreeMap::new(),
             end_offset: 0,
             excused_from: if has_unclean_elections { 0 } else { i64::MAX },
+            durable_end: 0,
+            has_lost_synced_copy: false,
+            has_durable_acks: setup.has_durable_acks && !has_unclean_elections,
             has_unclean_elections,
             has_lost: has_unclean_elections,
             lost_keys: BTreeMap::new(),
@@ -74,14 +86,16 @@ impl CommittedRecords {
             let (name, lacking) = (&self.name, end_offset..self.end_offset);
             assert!(
                 end_offset >= self.excused_from,
-                "committed records are lost although a replica held them: broker {id} leads {name} without \
-                 the offsets {lacking:?}"
+                "committed records are lost without an excuse: broker {id} leads {name} without the offsets \
+                 {lacking:?}, and those below {} had to be durable",
+                self.durable_end
             );
             note(format_args!("  {name} has lost the offsets {lacking:?}"));
             self.note_lost_keys(end_offset);
             self.batches
                 .retain(|_, committed| committed.batch.header.next_offset() <= end_offset);
             (self.end_offset, self.has_lost) = (end_offset, true);
+            self.durable_end = self.durable_end.min(end_offset);
         }
         if is_new && !self.has_unclean_elections {
             self.excused_from = i64::MAX;
@@ -135,6 +149,12 @@ impl CommittedRecords {
     pub fn extend(&mut self, batches: Vec<StoredBatch>, high_watermark: i64, committed_in: i32) {
         for batch in batches {
             let offset = batch.header.base_offset;
+            if self.has_durable_acks && !has_one_ack(&batch) {
+                self.durable_end = self
+                    .durable_end
+                    .max(batch.header.next_offset().min(high_watermark));
+                self.has_lost_synced_copy = false;
+            }
             self.batches
                 .insert(offset, CommittedBatch { batch, committed_in });
         }

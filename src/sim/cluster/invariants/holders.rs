@@ -2,7 +2,7 @@
 //!
 //! A replica holds a record if its log reaches that far without a hole. The bytes behind a hole that a power
 //! loss has torn do not count, because no recovery can trust them. So a recovered log must end at its hole,
-//! compacted or not.
+//! compacted or not. The bytes that the journal has of a log count as part of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,6 +11,7 @@ use uuid::Uuid;
 use super::super::log_files::{self, StoredBatch};
 use super::super::machine::Machine;
 use super::committed_records::CommittedRecords;
+use kavka_io::sim_disk::SimDisk;
 use kavka_log::{FetchIsolation, TopicPartition, UnifiedLog};
 
 #[derive(Default)]
@@ -78,14 +79,15 @@ impl Holders {
         if !self.has_seen_destruction {
             return;
         }
-        let holdings = Vec::from_iter(
-            replicas
-                .iter()
-                .map(|id| self.holding(&machines[id], name, committed)),
-        );
+        let holding = |id: &i32| self.holding(*id, &machines[id].disk, name, committed);
+        let holdings = Vec::from_iter(replicas.iter().map(holding));
         let end_offset = holdings.iter().map(|holding| holding.end_offset).max();
-        committed.excuse_from(end_offset.unwrap_or(0), "no replica holds them");
-        if let Some(offset) = first_with_stronger_rival(&holdings, committed) {
+        let offset = end_offset.unwrap_or(0).max(committed.durable_end);
+        committed.excuse_from(offset, "no replica holds them");
+        if let Some(mut offset) = first_with_stronger_rival(&holdings, committed) {
+            if !committed.has_lost_synced_copy {
+                offset = offset.max(committed.durable_end);
+            }
             committed.excuse_from(
                 offset,
                 "a later leader committed them, and a rival has a higher epoch",
@@ -93,16 +95,38 @@ impl Holders {
         }
     }
 
-    pub fn holds_all(&self, machine: &Machine, name: &TopicPartition, committed: &CommittedRecords) -> bool {
-        self.holding(machine, name, committed).end_offset >= committed.end_offset
+    /// After a replica has lost synced bytes, only what another one has synced is safe from a power loss.
+    pub fn lower_durable_end(
+        &self,
+        name: &TopicPartition,
+        replicas: &[i32],
+        synced_disks: &BTreeMap<i32, SimDisk>,
+        committed: &mut CommittedRecords,
+    ) {
+        let synced_end = |id: &i32| self.holding(*id, &synced_disks[id], name, committed).end_offset;
+        let end_offset = replicas.iter().map(synced_end).max().unwrap_or(0);
+        committed.durable_end = committed.durable_end.min(end_offset);
+        committed.has_lost_synced_copy = true;
     }
 
-    fn holding(&self, machine: &Machine, name: &TopicPartition, committed: &CommittedRecords) -> Holding {
-        let first_destroyed = self.holes.get(&machine.host).and_then(BTreeSet::first);
+    pub fn holds_all(&self, machine: &Machine, name: &TopicPartition, committed: &CommittedRecords) -> bool {
+        self.holding(machine.host, &machine.disk, name, committed)
+            .end_offset
+            >= committed.end_offset
+    }
+
+    fn holding(
+        &self,
+        id: i32,
+        disk: &SimDisk,
+        name: &TopicPartition,
+        committed: &CommittedRecords,
+    ) -> Holding {
+        let first_destroyed = self.holes.get(&id).and_then(BTreeSet::first);
         let hole = first_destroyed.copied().unwrap_or(i64::MAX);
         // A log forks at its first batch that is not a committed one. Nothing from there on counts as held.
         let (mut end_offset, mut last_epoch, mut has_forked) = (0, -1, false);
-        for segment in log_files::segments_of_topic(&machine.disk, name, self.topic_id) {
+        for segment in log_files::replayed_segments(disk, name, self.topic_id) {
             // What is missing below the segment was deleted or compacted on purpose, so it counts as held.
             // But a log with a hole ends after its last whole batch, before what compaction has removed
             // there.

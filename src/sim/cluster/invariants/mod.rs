@@ -49,11 +49,18 @@ pub struct Invariants {
     pub partitions: BTreeMap<TopicPartition, PartitionInvariants>,
     agreement: metadata_agreement::MetadataAgreement,
     processes: BTreeMap<i32, SeenProcess>,
-    has_unclean_elections: bool,
+    setup: Setup,
     bucket: SimBucket,
     forgotten_topics: Vec<String>,
     /// The run has a single fault. So no client may get damaged bytes, and no clock excuses a deletion.
     pub has_one_fault: bool,
+}
+
+/// The bytes that a fault can take from a disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Destruction {
+    OfUnsynced,
+    OfAny,
 }
 
 /// A change in any of these has the log checked at once.
@@ -121,7 +128,7 @@ impl Invariants {
             partitions: BTreeMap::new(),
             agreement: Default::default(),
             processes: BTreeMap::new(),
-            has_unclean_elections: setup.has_unclean_elections,
+            setup: setup.clone(),
             bucket,
             forgotten_topics: Vec::new(),
             has_one_fault: false,
@@ -253,6 +260,14 @@ impl Invariants {
             };
             let last_seen = before.iter().find(|(seen_log, _)| Arc::ptr_eq(seen_log, &log));
             if is_due || last_seen.is_none_or(|(_, seen_state)| *seen_state != state) {
+                // A failing directory stays online while only its reads fail, but its log withholds them.
+                if log.first_damaged_offset().is_some()
+                    && machines[&id].broken_dirs.contains_key(&*log.parent_dir())
+                {
+                    let segments = log_files::segments_in(&machines[&id].disk, &log.dir());
+                    partition.observe_lost_replica(&log, log_files::batches_of(segments));
+                    partition.damaged.insert(id);
+                }
                 partition.holders.observe_recovery(id, &log);
                 partition.observe_retention(turn, &log);
                 partition.observe_if_online(id, services, &log, &self.metadata);
@@ -291,7 +306,7 @@ impl Invariants {
             let name = TopicPartition::new(topic.name.clone(), index);
             let partition = self.partitions.entry(name);
             let partition = partition.or_insert_with_key(|name| {
-                PartitionInvariants::new(name, topic.id, self.has_unclean_elections, self.bucket.clone())
+                PartitionInvariants::new(name, topic.id, &self.setup, self.bucket.clone())
             });
             partition.note_change(now);
             // A move can take the last copy away from the replicas that have just lost theirs.
@@ -305,11 +320,12 @@ impl Invariants {
     }
 
     /// True if each partition of broker `id` has another replica with all committed records and no damage.
-    /// Only the topics whose name `matters` count.
+    /// Only the topics whose name `matters` count. A partition that is all durable can spare unsynced bytes.
     pub fn can_spare(
         &self,
         id: i32,
         machines: &BTreeMap<i32, Machine>,
+        kind: Destruction,
         matters: impl Fn(&str) -> bool,
     ) -> bool {
         self.partitions
@@ -323,7 +339,12 @@ impl Invariants {
                         && !partition.damaged.contains(other)
                         && partition.holders.holds_all(&machines[other], name, committed)
                 };
-                !replicas.contains(&id) || replicas.iter().any(is_spare)
+                let is_durable = committed.durable_end >= committed.end_offset
+                    && self.setup.has_durable_acks
+                    && partition.damaged.is_empty();
+                !replicas.contains(&id)
+                    || (is_durable && kind == Destruction::OfUnsynced)
+                    || replicas.iter().any(is_spare)
             })
     }
 
@@ -334,18 +355,28 @@ impl Invariants {
         &mut self,
         id: i32,
         machines: &BTreeMap<i32, Machine>,
+        kind: Destruction,
         destroy: impl FnOnce(&SimDisk),
     ) {
         let disk = &machines[&id].disk;
-        let batches = |partition: &PartitionInvariants| log_files::batches_of(partition.segments_on(disk));
+        let batches = |partition: &PartitionInvariants| {
+            log_files::batches_of(log_files::replayed_segments(
+                disk,
+                &partition.name,
+                partition.topic_id,
+            ))
+        };
         let before = Vec::from_iter(self.partitions.values().map(batches));
         destroy(disk);
+        let synced_disks = (kind == Destruction::OfAny)
+            .then(|| BTreeMap::from_iter(machines.iter().map(|(id, it)| (*id, it.disk.synced_copy()))));
         for (partition, before) in self.partitions.values_mut().zip(before) {
             let mut after = batches(partition);
             // A move to another log directory makes a copy of the log in a `-future` folder. If the log
             // itself is gone, the next start may take that copy in its place. So the batches of the copy
             // count as survivors, and are not noted as holes.
             let has_lost_all_batches = after.is_empty() && !before.is_empty();
+            let is_hit = after != before;
             if has_lost_all_batches && partition.segments_on(disk).is_empty() {
                 // The start may also discard the copy, and then the records are lost. `excuse_losses` does
                 // nothing without this flag, and the call below sets it only if a batch has not survived.
@@ -354,6 +385,10 @@ impl Invariants {
             }
             partition.holders.observe_destruction(id, &before, &after);
             if let Some(registration) = registration(&self.metadata, &partition.name) {
+                if let Some(disks) = synced_disks.as_ref().filter(|_| is_hit) {
+                    let (name, replicas) = (&partition.name, &registration.replicas);
+                    (partition.holders).lower_durable_end(name, replicas, disks, &mut partition.committed);
+                }
                 partition.excuse_losses(registration, machines);
             }
         }
@@ -370,10 +405,10 @@ impl Invariants {
 }
 
 impl PartitionInvariants {
-    fn new(name: &TopicPartition, topic_id: Uuid, has_unclean_elections: bool, bucket: SimBucket) -> Self {
+    fn new(name: &TopicPartition, topic_id: Uuid, setup: &Setup, bucket: SimBucket) -> Self {
         Self {
             name: name.clone(),
-            committed: CommittedRecords::new(name.clone(), has_unclean_elections),
+            committed: CommittedRecords::new(name.clone(), setup),
             topic_id,
             configs: Default::default(),
             holders: holders::Holders::new(topic_id),

@@ -162,6 +162,8 @@ fn setup_with(site: SiteId, count: i32, voter: i32) -> Setup {
         replicas: count as usize,
         min_isr: 1,
         has_unclean_elections: count > 1 && fastrand::u8(..3) > 0,
+        // Without them, a power loss takes records that were copied already.
+        has_durable_acks: fastrand::bool(),
         session_ms: 900,
         replica_lag_ms: 600,
         log_dir_count: 1,

@@ -3,6 +3,7 @@
 //! The number that `send_to` and `send` get before a request is the highest version to send.
 //! `invariants.metadata` is the committed metadata, which the simulation knows without asking.
 
+use super::super::invariants::registration;
 use super::super::setup::{Setup, TIERED_RETENTION_BYTES, pick, shuffled};
 use super::client::{Client, NO_RESPONSE, pause, text, topic_of};
 use super::producers::PLAIN;
@@ -217,9 +218,33 @@ impl Client {
         let brokers = shuffled(&self.setup.brokers);
         // One call in four has no target, which cancels a move.
         let target = (fastrand::u8(..4) > 0).then_some(&brokers[..self.setup.replicas]);
+        self.reassign_to(&partition, target).await;
+    }
+
+    /// Makes one attempt. `None` cancels a move.
+    pub async fn reassign_to(&mut self, partition: &TopicPartition, target: Option<&[i32]>) {
         note(format_args!("{partition} is reassigned to {target:?}"));
         let request = reassignment(&partition.topic, partition.partition, target);
-        let _ = self.send_to(pick(&brokers), 0, request).await;
+        let _ = self.send_to(pick(&self.setup.brokers), 0, request).await;
+    }
+
+    /// Starts a move that only removes the leader. Before that, the partition gets a replica to spare.
+    pub async fn remove_leader(&mut self, partition: TopicPartition) {
+        let (invariants, brokers) = (self.invariants.clone(), self.setup.brokers.clone());
+        let present = || registration(&invariants.borrow().metadata, &partition).cloned();
+        let Some(mut target) = present().map(|it| it.replicas.to_vec()) else {
+            return;
+        };
+        if target.len() <= self.setup.replicas {
+            target.extend(shuffled(&brokers).into_iter().find(|id| !target.contains(id)));
+            self.reassign_to(&partition, Some(&target)).await;
+            pause(50..400).await;
+        }
+        let leader = present().map(|it| it.leader);
+        target.retain(|id| Some(*id) != leader);
+        if target.len() >= self.setup.replicas {
+            self.reassign_to(&partition, Some(&target)).await;
+        }
     }
 
     /// Makes one attempt. A broker that has no such replicas yet will create them in that directory.

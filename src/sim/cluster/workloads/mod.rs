@@ -101,6 +101,7 @@ fn choose_with_lasting_topics(has_tiers: bool) -> Vec<Box<dyn Workload>> {
     }
     let mut all: Vec<Box<dyn Workload>> = vec![
         Box::new(producers::Plain),
+        Box::new(producers::MixedAcks),
         Box::new(producers::Compacted),
         Box::new(changing_topic::ChangingTopic),
         Box::new(offsets::OffsetCommits),

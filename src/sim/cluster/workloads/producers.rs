@@ -1,4 +1,4 @@
-//! Idempotent producers with `acks=all`, on a plain and on a compacted topic.
+//! Idempotent producers with `acks=all`, on a plain and on a compacted topic, and some with `acks=1`.
 //!
 //! Each acknowledged offset is checked against the invariants' list of committed records. `has_lost` there
 //! means that a partition has lost committed records in a way that the run allows, as by an unclean election.
@@ -7,6 +7,7 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 
+use super::super::log_files::StoredBatch;
 use super::super::process::WALL_CLOCK_START_MS;
 use super::super::setup::pick;
 use super::super::world::World;
@@ -20,11 +21,16 @@ use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::TRANSACTION_STATE_TOPIC;
 use kavka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kavka_protocol::messages::{InitProducerIdRequest, ProduceRequest, ProduceResponse, TransactionalId};
-use kavka_record::{BatchBuilder, BatchOptions};
+use kavka_record::{BatchBuilder, BatchOptions, records_of};
 
 pub const PLAIN: Topic = Topic {
     name: "plain",
     partitions: 2,
+    is_compacted: false,
+};
+const MIXED: Topic = Topic {
+    name: "mixed",
+    partitions: 1,
     is_compacted: false,
 };
 pub const COMPACTED: Topic = Topic {
@@ -34,6 +40,8 @@ pub const COMPACTED: Topic = Topic {
 };
 
 pub const BATCH_RECORDS_MAX: u8 = 3;
+/// The key by which the invariants know a record that was written with `acks=1`.
+const ONE_ACK_KEY: u8 = u8::MAX;
 
 /// A key and a value. Values are unique within a run.
 pub type NewRecord = (Option<u8>, Option<u64>);
@@ -101,7 +109,25 @@ pub fn produce_request(
         .with_topic_data(vec![topic])
 }
 
+pub fn has_one_ack(batch: &StoredBatch) -> bool {
+    let first_key = || records_of(&batch.bytes).ok()?.next()?.ok()?.key;
+    !batch.header.has_producer_id() && first_key().is_some_and(|key| *key == [ONE_ACK_KEY])
+}
+
 impl Client {
+    /// Makes one attempt with `acks=1`, and without a producer id.
+    pub async fn produce_with_one_ack(&mut self, partition: &TopicPartition) -> Result<(), ErrorCode> {
+        let no_sequence = Sequence {
+            producer_id: -1,
+            epoch: -1,
+            next: -1,
+        };
+        let record = (Some(ONE_ACK_KEY), Some(new_value()));
+        let request = produce_request(partition, None, &no_sequence, &[record]).with_acks(1);
+        let error_of = |response: &ProduceResponse| response.responses[0].partition_responses[0].error_code;
+        self.send(partition, 11, request, error_of).await.map(drop)
+    }
+
     pub async fn new_producer(&mut self) -> Sequence {
         loop {
             // Any broker gives an id to a producer without transactions.
@@ -292,6 +318,30 @@ impl Workload for Plain {
                 keep_several_in_flight(client, activity).await;
             },
         );
+    }
+}
+
+/// A power loss may take the records of these producers, unless one with `acks=all` is committed behind them.
+pub struct MixedAcks;
+
+impl Workload for MixedAcks {
+    fn topics(&self) -> Vec<Topic> {
+        vec![MIXED]
+    }
+
+    fn start(&self, world: &World, activities: &mut Activities) {
+        activities.spawn(world, "a producer with acks=all", async |client, activity| {
+            keep_producing(client, activity, MIXED.partition(0), || (None, Some(new_value()))).await;
+        });
+        activities.spawn(world, "a producer with acks=1", async |mut client, activity| {
+            let pause_ms_max = pick(&[100, 600]);
+            while activity.goes_on() {
+                if client.produce_with_one_ack(&MIXED.partition(0)).await.is_ok() {
+                    activity.count_success();
+                }
+                pause(1..pause_ms_max).await;
+            }
+        });
     }
 }
 
