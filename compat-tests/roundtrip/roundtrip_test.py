@@ -20,6 +20,7 @@ import time
 import jvm
 import servers
 from gaps import gaps_and_a_hole
+from power_cut import apache_after_a_power_cut
 from results import check, finish
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -210,6 +211,10 @@ def main():
             shutil.rmtree(directory, ignore_errors=True)
     if OTHER == "kavka":
         check("round trip", "gaps that Apache Kafka has made, and a hole", gaps_and_a_hole)
+        if os.environ.get("KAVKA_LONG"):
+            for end in (signal.SIGTERM, signal.SIGKILL):
+                check("round trip", f"a power cut, then Apache Kafka until {end.name}", lambda end=end: apache_after_a_power_cut(end))
+            check("round trip", "a power cut with a new topic", lambda: apache_after_a_power_cut(signal.SIGTERM, is_topic_new=True))
     finish()
 
 

@@ -8,6 +8,9 @@
 //!                              roles), with kills, pauses, network cuts and full disks, and with accidents in
 //!                              which several nodes die and one loses its disk or its unsynced records
 //!     --only-accidents         with --cluster, leaves the other faults out
+//!     --power-cuts N           with --cluster, which may then be `single`: real power cuts of ext4 on loop
+//!                              devices, instead of --seconds of the other faults; needs root
+//!     --no-durable-acks        with --power-cuts, turns durable acks off; passes if a loss is noticed
 //!     --bootstrap SERVERS      brokers that run already, instead of --node (or HISTORY_BOOTSTRAP)
 //!     --until-stdin-closes     with --bootstrap, instead of --seconds; each line of stdin begins a named step
 //!     --seconds 60  --kill-every 15  --seed N

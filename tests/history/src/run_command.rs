@@ -32,6 +32,8 @@ fn parse(mut parser: lexopt::Parser) -> Result<(Options, Settings)> {
         duration: Duration::from_secs(60),
         kill_every: Duration::from_secs(15),
         has_only_accidents: false,
+        power_cuts: 0,
+        lacks_durable_acks: false,
         seed: fastrand::u64(..1 << 32),
         slowdown: 1,
         in_flight: 5,
@@ -48,6 +50,8 @@ fn parse(mut parser: lexopt::Parser) -> Result<(Options, Settings)> {
             Arg::Long("seconds") => settings.duration = Duration::from_secs(parser.value()?.parse()?),
             Arg::Long("kill-every") => settings.kill_every = Duration::from_secs(parser.value()?.parse()?),
             Arg::Long("only-accidents") => settings.has_only_accidents = true,
+            Arg::Long("power-cuts") => settings.power_cuts = parser.value()?.parse()?,
+            Arg::Long("no-durable-acks") => settings.lacks_durable_acks = true,
             Arg::Long("seed") => settings.seed = parser.value()?.parse()?,
             Arg::Long("in-flight") => settings.in_flight = parser.value()?.parse()?,
             Arg::Long("slowdown") => settings.slowdown = parser.value()?.parse()?,
@@ -60,6 +64,13 @@ fn parse(mut parser: lexopt::Parser) -> Result<(Options, Settings)> {
         options.layout.is_some() || !settings.has_only_accidents,
         "--only-accidents needs --cluster"
     );
+    match settings.power_cuts {
+        0 => ensure!(
+            options.layout != Some(Layout::Single) && !settings.lacks_durable_acks,
+            "--cluster single and --no-durable-acks need --power-cuts"
+        ),
+        _ => ensure!(options.layout.is_some(), "--power-cuts needs --cluster"),
+    }
     match options.bootstrap {
         Some(_) => ensure!(
             options.layout.is_none(),
@@ -70,14 +81,16 @@ fn parse(mut parser: lexopt::Parser) -> Result<(Options, Settings)> {
     Ok((options, settings))
 }
 
-fn start_target(options: &Options, directory: &Path) -> Result<Box<dyn Target>> {
+fn start_target(options: &Options, settings: &Settings, directory: &Path) -> Result<Box<dyn Target>> {
     Ok(match (&options.bootstrap, &options.program, options.layout) {
         (Some(bootstrap), _, _) => Box::new(ExternalBrokers {
             bootstrap: bootstrap.clone(),
             follows_stdin: options.follows_stdin,
         }),
         (None, Some(program), None) => Box::new(SingleNode::start(program, directory)?),
-        (None, Some(program), Some(layout)) => Box::new(Cluster::start(program, directory, layout)?),
+        (None, Some(program), Some(layout)) => {
+            Box::new(Cluster::start(program, directory, layout, settings)?)
+        }
         (None, None, _) => bail!("either --node or --bootstrap is needed"),
     })
 }
@@ -106,7 +119,7 @@ pub fn run(parser: lexopt::Parser) -> Result<()> {
 }
 
 fn run_and_judge(options: &Options, settings: &Settings, directory: &Path) -> Result<()> {
-    let mut target = start_target(options, directory)?;
+    let mut target = start_target(options, settings, directory)?;
     let Run {
         history,
         unclosed_consumers,
@@ -114,6 +127,14 @@ fn run_and_judge(options: &Options, settings: &Settings, directory: &Path) -> Re
     history.write(BufWriter::new(File::create(directory.join("history.jsonl"))?))?;
     let report = checker::check(&history);
     println!("{report}\n{unclosed_consumers} consumers did not close");
+    if settings.lacks_durable_acks {
+        ensure!(
+            report.kinds().contains_key(&Kind::Lost),
+            "the power cuts have lost nothing"
+        );
+        println!("the loss was noticed");
+        return Ok(());
+    }
     target.check_at_rest()?;
 
     let periods = availability::periods(&history);

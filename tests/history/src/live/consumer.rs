@@ -146,9 +146,7 @@ impl Reader {
             .set("auto.commit.interval.ms", "500")
             // Otherwise records that the client discards when it closes would count as read. See `store`.
             .set("enable.auto.offset.store", "false")
-            // This is shorter than the time between kills. A restarted coordinator waits this long for a
-            // member that left during a rebalance.
-            .set("session.timeout.ms", "6000")
+            .set("session.timeout.ms", workload.session_timeout_ms())
             .set("heartbeat.interval.ms", "500")
             .set("enable.partition.eof", "true")
             .set(
@@ -322,7 +320,8 @@ impl Reader {
             Err(_) => return None,
         };
         // A damaged payload or a foreign topic becomes a value that nobody sent, so the checker reports it.
-        let value = message.payload().and_then(super::value_of).unwrap_or(0);
+        let payload = message.payload().unwrap_or_default();
+        let value = self.workload.value_of(payload).unwrap_or(0);
         let strange = Key {
             topic: u16::MAX,
             partition: 0,

@@ -54,6 +54,10 @@ pub struct Settings {
     pub kill_every: Duration,
     /// A cluster gets none of the lasting faults, and no kills between its accidents.
     pub has_only_accidents: bool,
+    /// Unless this is 0, a cluster gets so many real power cuts and no other fault, however long that takes.
+    pub power_cuts: u32,
+    /// A cluster acknowledges records that are not on a disk, so the judge must find losses after power cuts.
+    pub lacks_durable_acks: bool,
     pub seed: u64,
     /// Workers rest this many times longer between their operations.
     pub slowdown: u64,
@@ -83,6 +87,7 @@ pub struct Workload {
     /// Topics, groups and transactional ids begin with this, so that runs on one cluster stay apart.
     prefix: String,
     sabotage: bool,
+    has_power_cuts: bool,
     slowdown: u64,
     in_flight: u8,
     unclosed_consumers: AtomicUsize,
@@ -102,6 +107,30 @@ impl Workload {
             self.slowdown
         };
         Duration::from_millis((ms * slowdown).min(500))
+    }
+
+    /// A restarted coordinator waits this long for a member that left during a rebalance, so this is shorter
+    /// than the time between two faults.
+    fn session_timeout_ms(&self) -> &'static str {
+        if self.has_power_cuts { "1500" } else { "6000" }
+    }
+
+    /// A payload is the value and up to 299 bytes that are derived from it. Amid power cuts a few payloads are
+    /// over 128 KiB, because a node syncs those in their segment instead of its journal.
+    fn payload_of(&self, value: Value) -> Vec<u8> {
+        let mut payload = value.to_be_bytes().to_vec();
+        let tail = usize::try_from(value % 300).unwrap_or(0);
+        payload.extend((0..tail).map(|place| value.to_be_bytes()[7 - place % 4]));
+        match self.has_power_cuts && value.is_multiple_of(101) {
+            true => payload.repeat((140 << 10) / payload.len()),
+            false => payload,
+        }
+    }
+
+    /// Returns `None` if the payload is damaged.
+    fn value_of(&self, payload: &[u8]) -> Option<Value> {
+        let value = Value::from_be_bytes(*payload.first_chunk()?);
+        (self.payload_of(value) == payload).then_some(value)
     }
 
     fn topic(&self, topic: u16) -> String {
@@ -124,20 +153,6 @@ impl Workload {
         }
         Ok(list)
     }
-}
-
-/// A payload is the value and up to 299 bytes that are derived from it.
-fn payload_of(value: Value) -> Vec<u8> {
-    let mut payload = value.to_be_bytes().to_vec();
-    let tail = usize::try_from(value % 300).unwrap_or(0);
-    payload.extend((0..tail).map(|place| value.to_be_bytes()[7 - place % 4]));
-    payload
-}
-
-/// Returns `None` if the payload is damaged.
-fn value_of(payload: &[u8]) -> Option<Value> {
-    let value = Value::from_be_bytes(*payload.first_chunk()?);
-    (payload_of(value) == payload).then_some(value)
 }
 
 fn keys_of(topics: &[u16]) -> Vec<Key> {
@@ -163,6 +178,7 @@ pub fn run(target: &mut dyn Target, settings: &Settings) -> Result<Run> {
         in_flight: settings.in_flight,
         prefix: format!("history-{:x}", settings.seed),
         sabotage: settings.sabotage,
+        has_power_cuts: settings.power_cuts > 0,
         unclosed_consumers: AtomicUsize::new(0),
     });
     let topics = readers::ALL.map(|topic| workload.topic(topic));

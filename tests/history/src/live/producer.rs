@@ -160,7 +160,7 @@ impl Writer {
         let recorder = &self.workload.recorder;
         let (value, invoked) = (recorder.value(), recorder.now());
         let topic = self.workload.topic(key.topic);
-        let payload = super::payload_of(value);
+        let payload = self.workload.payload_of(value);
         let opaque = usize::try_from(value).ok()?;
         let record = BaseRecord::<(), [u8], usize>::with_opaque_to(&topic, opaque)
             .partition(i32::from(key.partition))

@@ -20,6 +20,7 @@ fn commit(answers: &[RDKafkaRespErr]) -> (Outcome, CallResult) {
         bootstrap: cluster.bootstrap_servers(),
         prefix: "history".to_owned(),
         sabotage: false,
+        has_power_cuts: false,
         slowdown: 1,
         in_flight: 5,
         unclosed_consumers: AtomicUsize::new(0),

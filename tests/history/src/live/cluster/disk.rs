@@ -1,4 +1,5 @@
-//! A node's disk: a tmpfs that can be shrunk and filled, and can lose what a power loss would.
+//! A node's disk. A tmpfs can be shrunk and filled, and can lose what a power loss would. An ext4 on a loop
+//! device really loses what has not reached the device.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -9,7 +10,7 @@ use anyhow::{Context, Result};
 use fastrand::Rng;
 use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount, unmount};
 
-use super::{METADATA_LOG, segments_of};
+use super::{METADATA_LOG, ext4, segments_of};
 use crate::checker::replicas;
 use crate::live::process::run_to_end;
 
@@ -17,6 +18,8 @@ use crate::live::process::run_to_end;
 const SHRINK_MARGIN_BYTES: u64 = 16 << 20;
 /// While this file holds the id of the present boot, a broker trusts that its page cache has survived.
 const BOOT_MARKER: &str = ".kavka_boot";
+/// The image is a sparse file.
+const IMAGE_BYTES: u64 = 2 << 30;
 
 pub struct Disk {
     mount_point: PathBuf,
@@ -27,6 +30,53 @@ impl Disk {
         fs::create_dir_all(&mount_point)?;
         mount("tmpfs", &mount_point, "tmpfs", MountFlags::empty(), None).context("mounting a tmpfs")?;
         Ok(Disk { mount_point })
+    }
+
+    /// The loop device is released with the mount, at the latest when the checker's namespace ends.
+    pub fn mount_ext4(mount_point: PathBuf) -> Result<Disk> {
+        fs::create_dir_all(&mount_point)?;
+        let disk = Disk { mount_point };
+        File::create(disk.image())?.set_len(IMAGE_BYTES)?;
+        run_to_end(
+            Command::new("mkfs.ext4")
+                .args(["-q", "-J", "size=16"])
+                .arg(disk.image()),
+        )?;
+        disk.mount_image()
+            .context("power cuts need root and loop devices")?;
+        Ok(disk)
+    }
+
+    fn image(&self) -> PathBuf {
+        self.mount_point.with_extension("image")
+    }
+
+    fn mount_image(&self) -> Result<()> {
+        let mut mount = Command::new("mount");
+        run_to_end(
+            mount
+                .args(["-o", "loop,noinit_itable"])
+                .arg(self.image())
+                .arg(&self.mount_point),
+        )
+    }
+
+    pub fn stop_writing(&self) -> Result<()> {
+        ext4::shut_down(&self.mount_point)
+    }
+
+    /// Drops the page cache and has ext4 recover, after `stop_writing`.
+    pub fn reboot(&self) -> Result<()> {
+        unmount(&self.mount_point, UnmountFlags::empty()).context("unmounting ext4")?;
+        self.mount_image()?;
+        self.remove_boot_marker()
+    }
+
+    fn remove_boot_marker(&self) -> Result<()> {
+        match fs::remove_file(self.log_dir().join(BOOT_MARKER)) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error.into()),
+            _ => Ok(()),
+        }
     }
 
     pub fn log_dir(&self) -> PathBuf {
@@ -66,10 +116,7 @@ impl Disk {
     /// A voter syncs its metadata log before anything depends on it, so that log stays whole.
     pub fn lose_power(&self, is_voter: bool, rng: &mut Rng) -> Result<usize> {
         let log_dir = self.log_dir();
-        match fs::remove_file(log_dir.join(BOOT_MARKER)) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
-            _ => {}
-        }
+        self.remove_boot_marker()?;
         let checkpoint = fs::read_to_string(log_dir.join("recovery-point-offset-checkpoint"))?;
         let mut lost_bytes = 0;
         for entry in fs::read_dir(&log_dir)? {
@@ -106,5 +153,6 @@ impl Drop for Disk {
         let copy = self.mount_point.with_file_name("data");
         let _ = run_to_end(Command::new("cp").arg("-aT").arg(self.log_dir()).arg(copy));
         let _ = unmount(&self.mount_point, UnmountFlags::DETACH);
+        let _ = fs::remove_file(self.image());
     }
 }

@@ -1,9 +1,11 @@
-//! A cluster with three brokers, in which each node has a network namespace and a disk of its own.
+//! A cluster with one or three brokers, in which each node has a network namespace and a disk of its own.
 
 mod accidents;
 mod disk;
+mod ext4;
 mod faults;
 mod network;
+mod power;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -34,7 +36,6 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Leaderships return soon, so that every broker has some to lose.
 const CLUSTER_PROPERTIES: &str = "\
 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT
-min.insync.replicas=2
 replica.lag.time.max.ms=6000
 log.roll.ms=10000
 leader.imbalance.check.interval.seconds=5
@@ -46,6 +47,8 @@ pub enum Layout {
     Dedicated,
     /// Three nodes of both roles.
     Combined,
+    /// One node of both roles. It only gets power cuts.
+    Single,
 }
 
 impl FromStr for Layout {
@@ -55,7 +58,8 @@ impl FromStr for Layout {
         match text {
             "dedicated" => Ok(Layout::Dedicated),
             "combined" => Ok(Layout::Combined),
-            _ => bail!("the layout must be dedicated or combined"),
+            "single" => Ok(Layout::Single),
+            _ => bail!("the layout must be dedicated, combined or single"),
         }
     }
 }
@@ -64,14 +68,21 @@ impl Layout {
     fn nodes(self) -> &'static [NodeId] {
         match self {
             Layout::Dedicated => &[DEDICATED_CONTROLLER, 1, 2, 3],
-            Layout::Combined => &BROKERS,
+            Layout::Combined | Layout::Single => self.brokers(),
+        }
+    }
+
+    fn brokers(self) -> &'static [NodeId] {
+        match self {
+            Layout::Dedicated | Layout::Combined => &BROKERS,
+            Layout::Single => &BROKERS[..1],
         }
     }
 
     fn voters(self) -> &'static [NodeId] {
         match self {
             Layout::Dedicated => &[DEDICATED_CONTROLLER],
-            Layout::Combined => &BROKERS,
+            Layout::Combined | Layout::Single => self.brokers(),
         }
     }
 
@@ -87,9 +98,14 @@ impl Layout {
         }
         let voter = |id: &NodeId| format!("{id}@{}", controller_address(*id));
         let voters: Vec<String> = self.voters().iter().map(voter).collect();
+        let replicas = self.brokers().len();
+        let majority = replicas / 2 + 1;
         format!(
             "{CLUSTER_PROPERTIES}node.id={node}\nprocess.roles={}\nlisteners={}\n\
-             controller.quorum.voters={}\nlog.dirs={}\n",
+             controller.quorum.voters={}\nlog.dirs={}\nmin.insync.replicas={majority}\n\
+             offsets.topic.replication.factor={replicas}\n\
+             transaction.state.log.replication.factor={replicas}\n\
+             transaction.state.log.min.isr={majority}\n",
             roles.join(","),
             listeners.join(","),
             voters.join(","),
@@ -129,13 +145,22 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn start(program: &Path, directory: &Path, layout: Layout) -> Result<Cluster> {
+    pub fn start(program: &Path, directory: &Path, layout: Layout, settings: &Settings) -> Result<Cluster> {
         network::create(layout.nodes())?;
         let mut nodes = BTreeMap::new();
         for &id in layout.nodes() {
             let directory = directory.join(format!("node-{id}"));
-            let disk = Disk::mount(directory.join("disk"))?;
-            let properties = layout.properties(id, &disk.log_dir());
+            let disk = match settings.power_cuts {
+                0 => Disk::mount(directory.join("disk"))?,
+                _ => Disk::mount_ext4(directory.join("disk"))?,
+            };
+            let mut properties = layout.properties(id, &disk.log_dir());
+            if settings.power_cuts > 0 {
+                properties += power::PROPERTIES;
+            }
+            if settings.lacks_durable_acks {
+                properties += "kavka.durable.acks.enable=false\n";
+            }
             let mut process = Process::new(network::command_on(id, program), &directory, &properties)?;
             let file = directory.join("server.properties");
             let mut format = Command::new(program);
@@ -167,8 +192,12 @@ impl Cluster {
 
     /// Waits until every broker says that all brokers are up and all replicas are in sync.
     fn await_full_isr(&mut self) -> Result<()> {
+        let brokers = self.layout.brokers();
         let attempt = || match self.expect_running() {
-            Ok(()) => BROKERS.into_iter().try_for_each(expect_full_isr).map(Ok),
+            Ok(()) => brokers
+                .iter()
+                .try_for_each(|broker| expect_full_isr(*broker, brokers.len()))
+                .map(Ok),
             Err(ended) => Ok(Err(ended)),
         };
         retry(RECOVERY_TIMEOUT, attempt).context("the cluster did not recover by itself")?
@@ -183,8 +212,8 @@ impl Cluster {
                 false => LogKind::Complete,
             };
             for partition in topic.partitions() {
-                batches +=
-                    self.compare_replicas(&format!("{}-{}", topic.name(), partition.id()), &BROKERS, kind)?;
+                let name = format!("{}-{}", topic.name(), partition.id());
+                batches += self.compare_replicas(&name, self.layout.brokers(), kind)?;
             }
         }
         Ok(batches)
@@ -203,11 +232,14 @@ impl Cluster {
 
 impl Target for Cluster {
     fn bootstrap(&self) -> String {
-        BROKERS.map(broker_address).join(",")
+        Vec::from_iter(self.layout.brokers().iter().copied().map(broker_address)).join(",")
     }
 
     fn run_under_load(&mut self, recorder: &Recorder, settings: &Settings) -> Result<()> {
-        faults::inject(self, recorder, settings)
+        match settings.power_cuts {
+            0 => faults::inject(self, recorder, settings),
+            _ => power::inject(self, recorder, settings),
+        }
     }
 
     fn check_at_rest(&mut self) -> Result<()> {
@@ -219,19 +251,16 @@ impl Target for Cluster {
     }
 }
 
-fn expect_full_isr(broker: NodeId) -> Result<()> {
+fn expect_full_isr(broker: NodeId, brokers: usize) -> Result<()> {
     let metadata = metadata_of(broker)?;
     let live = metadata.brokers().len();
-    ensure!(
-        live == BROKERS.len(),
-        "broker {broker} knows of {live} live brokers"
-    );
+    ensure!(live == brokers, "broker {broker} knows of {live} live brokers");
     for topic in metadata.topics() {
         for partition in topic.partitions() {
             let (name, index, leader, isr) =
                 (topic.name(), partition.id(), partition.leader(), partition.isr());
             ensure!(
-                leader >= 0 && isr.len() == BROKERS.len(),
+                leader >= 0 && isr.len() == brokers,
                 "broker {broker} says that {name}-{index} has the leader {leader} and the ISR {isr:?}"
             );
         }
