@@ -81,6 +81,8 @@ class Round:
         self.template, self.shared = template, {} if shared is None else shared
         self.figures, self.bench_name, self.system = figures, bench_name, system
         self.scale: float = options.scale
+        # It multiplies the longest time of a warm-up.
+        self.warm_up_scale: float = min(1, options.scale) * options.warm_up
         self.match = re.compile(options.match)
         # For a figure that takes long: this many samples in each round make at least three in all.
         self.samples: int = math.ceil(3 / (options.rounds or BENCHES[bench_name].rounds))
@@ -108,7 +110,7 @@ class Round:
     def warm_up(self, command: str, **options: object) -> None:
         """Repeats a command of the load generator until the system is warm."""
         step = partial(self.system.load, command, **options)
-        until_steady(self.system.kind, [self.system.pid], step, self.scale)
+        until_steady(self.system.kind, [self.system.pid], step, self.warm_up_scale)
 
 
 def produce(
@@ -313,7 +315,7 @@ def franz_go(round: Round, system: System) -> None:
         }
         return run_generator(generator_command([build_franz_go()], options), [system.pid])
 
-    until_steady(system.kind, [system.pid], step, round.scale)
+    until_steady(system.kind, [system.pid], step, round.warm_up_scale)
     for _ in range(3):
         done = step()
         round.latencies("", done)

@@ -77,7 +77,7 @@ class Trial:
             return
         self.wait_until_idle(TIMEOUT_SECONDS)
         nodes = [node for node in self.cluster.brokers if node is not without]
-        syncs, misses = self.disk.syncs, self.disk.misses
+        syncs, writes, misses = self.disk.syncs, self.disk.writes, self.disk.misses
         after()
         with self.disk.delayed(self.delay_ms), unrelated_producers(nodes) as waits:
             began = time.monotonic()
@@ -86,7 +86,8 @@ class Trial:
             self.wait_until_idle(AFTERMATH_SECONDS)
         self.add(f"{self.kind}: longest wait", max(waits.values()))
         by_leader = ", ".join(f"{wait * 1000:.0f} ms at node {node}" for node, wait in waits.items())
-        calls = f"{self.disk.syncs - syncs} syncs and {self.disk.misses - misses} misses"
+        calls = f"{self.disk.syncs - syncs} syncs with {self.disk.writes - writes} writes"
+        calls += f" and {self.disk.misses - misses} misses"
         note(f"    {self.delay_ms} ms, {self.kind}: {seconds:.1f} s, {calls}; waited {by_leader}")
 
     def add(self, figure: str, seconds: float) -> None:
@@ -293,7 +294,7 @@ def warm(round: Round, disk: SlowDisk, cluster: Cluster, partitions: int) -> Non
     is_jvm = round.system.kind == "apache"
     with warm_up.compilers_first([node.pid for node in cluster.brokers]):
         with unrelated_producers(cluster.brokers, pause=0):
-            time.sleep(round.seconds(WARM_UP_SECONDS) if is_jvm else 1)
+            time.sleep(max(2, WARM_UP_SECONDS * round.warm_up_scale) if is_jvm else 1)
         if is_jvm:
             topics = Topics(cluster, "warm-up", partitions // 5)
             for kind, work in LIFE_OF_TOPICS.items():
@@ -307,14 +308,10 @@ def cloud(round: Round, system: System) -> None:
     """Syncs and cache misses of 2 and 10 ms: what work on 1,000 partitions does to other producers."""
     disk, partitions = SlowDisk(system.directory.parent), int(PARTITIONS * round.scale)
 
-    def use_disk(cluster: Cluster) -> None:
-        for node in cluster.brokers:
-            node.environment |= disk.environment
-
     def wants(kind: str, delay_ms: int) -> bool:
         return round.wants(f"{delay_ms} ms, {kind}")
 
-    with running_cluster(system, [COMBINED] * 3, PROPERTIES, use_disk) as cluster:
+    with running_cluster(system, [COMBINED] * 3, PROPERTIES, disk.give_to) as cluster:
         cluster.create_topic(PROBE_TOPIC, 3)
         warm(round, disk, cluster, partitions)
         for delay_ms in DELAYS_MS:

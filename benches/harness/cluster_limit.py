@@ -16,10 +16,10 @@ from functools import partial
 from pathlib import Path
 
 import servers
-from cluster import Cluster, wait_for
+from cluster import COMBINED, Cluster, wait_for
 from harness import free_pages, warm_up
 from harness.benches import GB, MB, Round, bench
-from harness.clusters import SAMPLES, create_replicated, running_cluster
+from harness.clusters import DURABLE_ACKS, SAMPLES, create_replicated, running_cluster
 from harness.systems import Report, System, generator_command, run_generator, wait_until_it_listens
 
 NODES = 3
@@ -39,6 +39,8 @@ SYNCED_CASES = {
 # The records of 1 KiB in a batch, and the megabytes of one sample.
 FULL_SPEED = {"batches of 16 KiB": (16, 300), "batches of 1 MB": (960, 500)}
 PROPERTIES = {"min.insync.replicas": 2, "log.initial.task.delay.ms": 500, "log.segment.delete.delay.ms": 500}
+# The bare program syncs only as `flush.messages` asks, and some rows show what that setting adds.
+WITHOUT_DURABLE_ACKS = {**PROPERTIES, DURABLE_ACKS: "false"}
 
 
 @dataclasses.dataclass
@@ -107,7 +109,7 @@ def cluster_limit(round: Round, system: System) -> None:
         new_topic: NewTopic = partial(topic_of_bare_program, system)
         pids = []
         if system.kind != "bare":
-            cluster = stack.enter_context(running_cluster(system, ["broker,controller"] * NODES, PROPERTIES))
+            cluster = stack.enter_context(running_cluster(system, [COMBINED] * NODES, WITHOUT_DURABLE_ACKS))
             new_topic = partial(topic_of_brokers, system, cluster)
             pids = [node.pid for node in cluster.brokers]
         for label in filter(round.wants, FULL_SPEED):
@@ -131,7 +133,7 @@ def full_speed(round: Round, new_topic: NewTopic, pids: Sequence[int], label: st
         with new_topic(PARTITIONS, False) as topic:
             return topic.run(producers=4, batch_records=batch_records, bytes=round.bytes(megabytes))
 
-    warm_up.until_steady(round.system.kind, pids, step, round.scale)
+    warm_up.until_steady(round.system.kind, pids, step, round.warm_up_scale)
     for _ in range(SAMPLES):
         free_pages.touch(NODES * round.bytes(megabytes))
         done = step()
@@ -142,7 +144,7 @@ def full_speed(round: Round, new_topic: NewTopic, pids: Sequence[int], label: st
 
 def steady(round: Round, topic: Topic) -> None:
     step = partial(topic.run_steadily, RATE, round.seconds(4))
-    warm_up.until_steady(round.system.kind, topic.pids, step, round.scale)
+    warm_up.until_steady(round.system.kind, topic.pids, step, round.warm_up_scale)
     for _ in range(SAMPLES):
         sleeps = sleeps_of(topic.pids)
         done = step()
@@ -158,7 +160,7 @@ def steady(round: Round, topic: Topic) -> None:
 def steady_synced(round: Round, topic: Topic) -> None:
     os.sync()
     step = partial(topic.run_steadily, RATE, round.seconds(4))
-    warm_up.until_steady(round.system.kind, topic.pids, step, round.scale)
+    warm_up.until_steady(round.system.kind, topic.pids, step, round.warm_up_scale)
     for _ in range(SAMPLES):
         done = step()
         cpu_us = done["broker_cpu_seconds"] / done["produced_records"] * 1e6
@@ -194,7 +196,7 @@ def synced(round: Round, new_topic: NewTopic, rate: int) -> None:
         with new_topic(MANY_PARTITIONS, syncs) as topic:
             os.sync()
             step = partial(topic.run_steadily, rate, round.seconds(3), is_idempotent)
-            warm_up.until_steady(round.system.kind, topic.pids, step, round.scale)
+            warm_up.until_steady(round.system.kind, topic.pids, step, round.warm_up_scale)
             samples = [step()["end_to_end_us"]["p50"] for _ in range(SAMPLES)]
         for sample in samples:
             round.lower(f"{label}, {case}: end to end p50", "us", sample)

@@ -12,6 +12,8 @@ from harness.systems import KAFKA_JVM_FLAGS, System, generator_command, memory_b
 SAMPLES = 3
 POLL_SECONDS = 0.005
 TIMEOUT_SECONDS = 120
+# Apache Kafka ignores this setting.
+DURABLE_ACKS = "kavka.durable.acks.enable"
 
 
 @contextlib.contextmanager

@@ -204,7 +204,7 @@ def speed(round: Round, kind: str) -> None:
         fill(source, [TOPIC], PARTITIONS)
         with copying(round, kind, source) as copier:
             copier.wait_for_copy([TOPIC], PARTITIONS, pause=0.1)
-            share = WARM_UP_SHARE * round.scale
+            share = WARM_UP_SHARE * round.warm_up_scale
             until_steady(kind, [copier.process.pid], lambda: backlog(copier, 250, False), share)
             for _ in range(round.samples):
                 backlog(copier, 500, True)

@@ -182,7 +182,7 @@ def production(round: Round, system: System) -> None:
 
 
 def measure_brokers(round: Round, loads: Sequence[Load], is_secured: bool) -> None:
-    seconds = WARM_UP_SECONDS[round.system.kind] * min(1, round.scale)
+    seconds = WARM_UP_SECONDS[round.system.kind] * round.warm_up_scale
     reserve = seconds * WARM_UP_RESERVE
     spare = seconds - reserve * len(loads)
     resident = []

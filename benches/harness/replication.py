@@ -45,7 +45,7 @@ def produce(round: Round, cluster: Cluster, topic: str, **options: object) -> Re
 def throughput(round: Round, cluster: Cluster) -> None:
     create_replicated(round.system, cluster, "throughput", PARTITIONS)
     step = partial(produce, round, cluster, "throughput", bytes=round.bytes(300))
-    warm_up.until_steady(round.system.kind, broker_pids(cluster), step, round.scale)
+    warm_up.until_steady(round.system.kind, broker_pids(cluster), step, round.warm_up_scale)
     for _ in range(SAMPLES):
         done = step()
         size = done["produced_bytes"]
@@ -69,7 +69,7 @@ def latency(round: Round, cluster: Cluster) -> None:
         skip_ms=500,
     )
     # The throughput has warmed most of this code up already.
-    warm_up.until_steady(round.system.kind, broker_pids(cluster), step, round.scale / 3)
+    warm_up.until_steady(round.system.kind, broker_pids(cluster), step, round.warm_up_scale / 3)
     for _ in range(SAMPLES):
         round.latencies(f"{LATENCY_RATE} requests a second: ", step())
 

@@ -31,7 +31,7 @@ def share(round: Round, system: System) -> None:
             run("acknowledge", records=scaled(records / 8), **options)
 
     run("fill", records=scaled(MILLION))
-    until_steady(system.kind, [system.pid], warm_up_step, round.scale)
+    until_steady(system.kind, [system.pid], warm_up_step, round.warm_up_scale)
     for _ in range(round.samples):
         for name, (records, options) in LOADS.items():
             done = run("acknowledge", records=scaled(records), **options)

@@ -1,4 +1,4 @@
-"""A disk whose syncs and cache misses take a time that can change while the nodes run."""
+"""A disk for each node, whose delay and limit on writes can change while the nodes run."""
 
 import contextlib
 import mmap
@@ -8,13 +8,18 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import servers
+from cluster import Cluster
 
 SOURCE = servers.ROOT / "benches" / "slow-disk" / "slow_disk.c"
 # The places of the numbers that the library shares with this process.
-DELAY_US, SYNCS, MISSES = range(3)
+DELAY_US, LIMIT, SYNCS, MISSES, WRITES, WRITTEN_BYTES = range(6)
+# A cloud volume allows so many unless one pays for more.
+WRITES_A_SECOND = 3000
 
 
 class SlowDisk:
+    """The counts are the sums of all nodes. Writes and bytes are only those that syncs have caused."""
+
     def __init__(self, directory: Path) -> None:
         library = directory / "slow_disk.so"
         subprocess.run(["cc", "-O2", "-Wall", "-shared", "-fPIC", "-o", library, SOURCE], check=True)
@@ -24,6 +29,10 @@ class SlowDisk:
         # A process with these variables has the disk.
         self.environment = {"LD_PRELOAD": str(library), "SLOW_DISK": f"/proc/{os.getpid()}/fd/{file}"}
 
+    def give_to(self, cluster: Cluster) -> None:
+        for node in cluster.brokers:
+            node.environment |= self.environment
+
     @property
     def syncs(self) -> int:
         return self._shared[SYNCS]
@@ -32,10 +41,19 @@ class SlowDisk:
     def misses(self) -> int:
         return self._shared[MISSES]
 
+    @property
+    def writes(self) -> int:
+        return self._shared[WRITES]
+
+    @property
+    def written_bytes(self) -> int:
+        return self._shared[WRITTEN_BYTES]
+
     @contextlib.contextmanager
-    def delayed(self, delay_ms: int) -> Iterator[None]:
-        self._shared[DELAY_US] = delay_ms * 1000
+    def delayed(self, delay_ms: int, writes_a_second: int = WRITES_A_SECOND) -> Iterator[None]:
+        """With 0 writes a second, there is no limit."""
+        self._shared[DELAY_US], self._shared[LIMIT] = delay_ms * 1000, writes_a_second
         try:
             yield
         finally:
-            self._shared[DELAY_US] = 0
+            self._shared[DELAY_US] = self._shared[LIMIT] = 0

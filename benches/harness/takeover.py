@@ -25,7 +25,7 @@ def takeover(round: Round, system: System) -> None:
         create_replicated(round.system, cluster, TOPIC, PARTITIONS)
         options = {"consumers": 1, "batch_records": 4, "rate": LATENCY_RATE, "skip_ms": 500}
         step = partial(produce, round, cluster, TOPIC, seconds=round.seconds(4), **options)
-        warm_up.until_steady("apache", broker_pids(cluster), step, round.scale)
+        warm_up.until_steady("apache", broker_pids(cluster), step, round.warm_up_scale)
         before = measure(cluster, step)
         for moved in range(1, NODES + 1):
             cluster.exchange(moved, KAVKA)
@@ -33,7 +33,7 @@ def takeover(round: Round, system: System) -> None:
             load(round, cluster, "create", TOPIC)
             # The changes of leaders make the remaining JVMs compile some code again.
             warm_up.until_steady(
-                "apache" if moved < NODES else "kavka", broker_pids(cluster), step, round.scale / 6
+                "apache" if moved < NODES else "kavka", broker_pids(cluster), step, round.warm_up_scale / 6
             )
             for (figure, unit), now in measure(cluster, step).items():
                 name = f"{moved} of {NODES} nodes taken over: {figure}"

@@ -314,7 +314,7 @@ def on_a_directory(round: Round, system: System) -> None:
             topic.read()
         system.load("run", topic=local, producers=4, partitions=6, batch_records=4, bytes=round.bytes(40))
 
-    warm_up.until_steady(system.kind, [system.pid], step, round.scale)
+    warm_up.until_steady(system.kind, [system.pid], step, round.warm_up_scale)
     first_records(round, unread_topics(round, system), DIRECTORY)
     for _ in range(round.samples):
         sample_directory(round, system, local)

@@ -36,12 +36,35 @@ pub struct Plan {
     pub is_idempotent: bool,
     pub record_size: usize,
     pub batch_records: usize,
+    /// A request has a batch for each of so many partitions.
+    pub request_partitions: usize,
     pub fetch: wire::FetchLimits,
     /// Consumers read from the first offset and begin again at the end; else they follow the tail.
     pub from_earliest: bool,
     /// Consumers that follow the tail use fetch sessions, as Kafka's clients do.
     pub has_sessions: bool,
     pub tls: Option<TlsListener>,
+}
+
+impl Plan {
+    fn request_records(&self) -> u64 {
+        (self.batch_records * self.request_partitions) as u64
+    }
+
+    fn check(&self, leaders: &[Leader]) -> Result<()> {
+        if metadata::partition_count(leaders) != self.partitions as usize {
+            bail!(
+                "{} does not have {} partitions with a leader",
+                self.topic,
+                self.partitions
+            );
+        }
+        let has_too_few = |leader: &Leader| leader.partitions.len() < self.request_partitions;
+        if self.request_partitions > 1 && (self.is_idempotent || leaders.iter().any(has_too_few)) {
+            bail!("--request-partitions needs as many on each leader, and no --idempotent");
+        }
+        Ok(())
+    }
 }
 
 /// When the batch at (partition, base offset) was due, and who received it when.
@@ -126,7 +149,10 @@ fn connect_clients(
     for client in 0..producers + consumers {
         for leader in leaders {
             let role = if client < producers {
-                Role::Producer(Producer::new(&leader.partitions, client))
+                Role::Producer(Producer::new(
+                    &leader.partitions,
+                    client * plan.request_partitions,
+                ))
             } else {
                 let starts = consumer::start_offsets(leader, plan)?;
                 Role::Consumer(Consumer::new(plan, &leader.partitions, &starts))
@@ -170,7 +196,7 @@ impl Engine {
         let size = self.plan.record_size as u64;
         let wanted = match self.producer_connections {
             0 => self.consumer_bytes / size,
-            _ => self.load.requests * self.plan.batch_records as u64,
+            _ => self.load.requests * self.plan.request_records(),
         };
         let records = |connection: &Connection| match &connection.role {
             Role::Consumer(consumer) => consumer.records,
@@ -270,7 +296,7 @@ impl Engine {
     }
 
     fn report(&self, seconds: f64, cpu_seconds: f64) {
-        let records = self.load.requests * self.plan.batch_records as u64;
+        let records = self.load.requests * self.plan.request_records();
         let bytes = records * self.plan.record_size as u64;
         let (mut fetched_records, mut fetched_wire, mut fetches) = (0, 0, 0);
         for connection in &self.connections {
@@ -287,7 +313,7 @@ impl Engine {
              \"fetched_records\":{fetched_records},\"fetched_bytes\":{fetched_bytes},\
              \"fetched_wire_bytes\":{fetched_wire},\"fetches\":{fetches},\"produce_us\":{},\"end_to_end_us\":{}}}",
             self.load.requests,
-            self.load.requests * self.load.batch.len() as u64,
+            self.load.requests * (self.load.batch.len() * self.plan.request_partitions) as u64,
             self.timings.produce.to_json(),
             self.timings.end_to_end.to_json()
         );
@@ -315,6 +341,7 @@ pub fn run(mut arguments: Arguments) -> Result<()> {
         is_idempotent: arguments.get("idempotent", false)?,
         record_size,
         batch_records,
+        request_partitions: arguments.get("request-partitions", 1)?,
         fetch: wire::FetchLimits {
             max_wait_ms: arguments.get("max-wait-ms", 500)?,
             min_bytes: arguments.get("min-bytes", 1)?,
@@ -330,9 +357,11 @@ pub fn run(mut arguments: Arguments) -> Result<()> {
     let requests = match (producers, rate > 0.0) {
         (0, _) => 0,
         (_, true) => (rate * seconds) as u64,
-        (_, false) => bytes / (record_size * batch_records) as u64,
+        // The time ends this closed loop, long before so many requests.
+        (_, false) if seconds > 0.0 => u64::from(u32::MAX),
+        (_, false) => bytes / (record_size as u64 * plan.request_records()),
     };
-    let load = Load::new(&plan, batch, requests, rate);
+    let load = Load::new(&plan, batch, requests, rate, seconds);
     let timings = Timings {
         produce: Latencies::new()?,
         end_to_end: Latencies::new()?,
@@ -350,13 +379,7 @@ pub fn run(mut arguments: Arguments) -> Result<()> {
             partitions: (0..plan.partitions).collect(),
         }],
     };
-    if metadata::partition_count(&leaders) != plan.partitions as usize {
-        bail!(
-            "{} does not have {} partitions with a leader",
-            plan.topic,
-            plan.partitions
-        );
-    }
+    plan.check(&leaders)?;
     let connections = connect_clients(&plan, &leaders, producers, consumers)?;
     for (index, connection) in (0..).zip(&connections) {
         epoll::add(

@@ -111,6 +111,18 @@ pub fn produce_head(topic: &str, partition: i32, acks: i16, batch: usize) -> Vec
     request.frame(batch)
 }
 
+/// Completes the last partition of a `produce_head` with `batch`, and begins another for the same batch.
+pub fn add_to_produce_head(head: &mut Vec<u8>, topic: &str, partition: i32, batch: &[u8]) {
+    head.extend_from_slice(batch);
+    head.extend_from_slice(&partition.to_be_bytes());
+    head.extend_from_slice(&(batch.len() as i32).to_be_bytes());
+    let count_at = Request::new(PRODUCE, 8).frame(0).len() + 2 + 2 + 4 + 4 + 2 + topic.len();
+    for (at, more) in [(0, 8 + batch.len() as i32), (count_at, 1)] {
+        let sum = read_i32(head, at) + more;
+        head[at..at + 4].copy_from_slice(&sum.to_be_bytes());
+    }
+}
+
 pub struct FetchLimits {
     pub max_wait_ms: i32,
     pub min_bytes: i32,
@@ -182,6 +194,9 @@ pub fn read_i64(bytes: &[u8], at: usize) -> i64 {
 pub fn produce_error_at(topic: &str) -> usize {
     4 + 4 + 2 + topic.len() + 4 + 4
 }
+
+/// The size of a partition without an error in a Produce answer.
+pub const PRODUCED_PARTITION: usize = 4 + 2 + 3 * 8 + 4 + 2;
 
 /// The size of a Fetch answer without any topic, which a session gets if there is no news.
 const EMPTY_FETCH_ANSWER: usize = 4 + 4 + 2 + 4 + 4;

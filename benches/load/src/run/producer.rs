@@ -21,10 +21,12 @@ pub struct Load {
     /// Nanoseconds between requests; 0 in a closed loop.
     interval: f64,
     start: u64,
+    /// A closed loop hands out no request after this many nanoseconds.
+    duration: u64,
 }
 
 impl Load {
-    pub fn new(plan: &Plan, batch: Vec<u8>, requests: u64, rate: f64) -> Load {
+    pub fn new(plan: &Plan, batch: Vec<u8>, requests: u64, rate: f64, seconds: f64) -> Load {
         let heads = |acks| {
             (0..plan.partitions)
                 .map(|partition| wire::produce_head(&plan.topic, partition, acks, batch.len()))
@@ -38,6 +40,7 @@ impl Load {
             handed_out: 0,
             interval: if rate > 0.0 { 1e9 / rate } else { 0.0 },
             start: 0,
+            duration: (seconds * 1e9) as u64,
         }
     }
 
@@ -62,6 +65,9 @@ impl Load {
     }
 
     fn take_in_closed_loop(&mut self) -> bool {
+        if self.interval == 0.0 && self.duration > 0 && now_ns() - self.start > self.duration {
+            self.requests = self.handed_out;
+        }
         let left = self.interval == 0.0 && !self.is_used_up();
         self.handed_out += u64::from(left);
         left
@@ -115,6 +121,11 @@ impl Producer {
         self.queue.is_empty() && self.sending.is_none() && self.in_flight.is_empty()
     }
 
+    fn next_partition(&mut self) -> i32 {
+        self.turn += 1;
+        self.partitions[(self.turn - 1) % self.partitions.len()]
+    }
+
     fn next_request(&mut self, plan: &Plan, load: &mut Load) -> Option<Sending> {
         let closing = plan.acks == 0
             && load.is_used_up()
@@ -132,12 +143,14 @@ impl Producer {
         } else {
             return None;
         };
-        let partition = self.partitions[self.turn % self.partitions.len()];
-        self.turn += 1;
+        let partition = self.next_partition();
         let heads = if closing { &load.last_heads } else { &load.heads };
         let mut head = heads[partition as usize].clone();
         self.correlation_id = self.correlation_id.wrapping_add(1);
         head[CORRELATION_AT..CORRELATION_AT + 4].copy_from_slice(&self.correlation_id.to_be_bytes());
+        for _ in 1..plan.request_partitions {
+            wire::add_to_produce_head(&mut head, &plan.topic, self.next_partition(), &load.batch);
+        }
         if plan.is_idempotent {
             let sequence = self.sent_batches / self.partitions.len() * plan.batch_records;
             let start = head.len();
@@ -204,8 +217,9 @@ impl Producer {
             }
             let answer = &self.buffer[at + 4..at + 4 + length];
             let error_at = wire::produce_error_at(&plan.topic);
-            let error = wire::read_i16(answer, error_at);
-            if error != 0 {
+            let mut errors = (0..plan.request_partitions)
+                .map(|place| wire::read_i16(answer, error_at + place * wire::PRODUCED_PARTITION));
+            if let Some(error) = errors.find(|error| *error != 0) {
                 bail!("the broker answered a Produce with error {error}");
             }
             let Some((due, partition)) = self.in_flight.pop_front() else {
