@@ -82,5 +82,7 @@ class Trip:
 
 
 def gaps_and_a_hole():
-    with servers.Server("kavka", extra_properties=CLEANER_OFF) as server:
+    # The journal would fill the hole.
+    properties = f"{CLEANER_OFF}kavka.durable.acks.enable=false\n"
+    with servers.Server("kavka", extra_properties=properties) as server:
         Trip(server).run()

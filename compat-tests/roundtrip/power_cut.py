@@ -1,4 +1,4 @@
-"""kavka loses power, Apache Kafka writes other records where it finds none, and kavka must not replay its journal."""
+"""kavka loses power, and Apache Kafka writes at the lost offsets. kavka must not replay its journal then."""
 
 import fcntl
 import os

@@ -166,7 +166,11 @@ impl UnifiedLog {
     }
 
     /// The file is opened under the lock, because the deletion of the log renames its folder.
-    fn sync_unlocked(&self, writer: &mut MutexGuard<'_, WriterState>, name: &str) -> Result<(), LogError> {
+    pub(super) fn sync_unlocked(
+        &self,
+        writer: &mut MutexGuard<'_, WriterState>,
+        name: &str,
+    ) -> Result<(), LogError> {
         let path = self.files.path(name);
         self.files.dir.mark_dirty();
         let opened = self.files.disk().open(&path, OpenMode::Read);

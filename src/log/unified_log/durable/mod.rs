@@ -28,6 +28,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
+use crate::checkpoint::PARTITION_METADATA;
 use crate::dirs::partition_files::{DELETED_SUFFIX, FileKind, file_name};
 use crate::error::unless_disk_full;
 use crate::segment::{LogSegment, floor_segment};
@@ -289,8 +290,13 @@ impl UnifiedLog {
 
     /// Raises the durable end to the log end without the journal, and gives the log a mark if it has none.
     fn sync_to_log_end(&self) -> Result<(), LogError> {
-        let writer = self.lock_open()?;
+        let mut writer = self.lock_open()?;
         let (truncations, end) = (self.truncations(), self.log_end.load());
+        // Apache Kafka does not start if a power loss has left this file empty.
+        if writer.is_topic_id_unsynced {
+            self.sync_unlocked(&mut writer, PARTITION_METADATA)?;
+            writer.is_topic_id_unsynced = false;
+        }
         drop(writer);
         let unstored_epoch = self.durability.state.lock().unstored_epoch;
         let mut new_mark = None;
