@@ -5,6 +5,7 @@ use kavka::record::{BatchBuilder, BatchOptions};
 use serde_json::{Value, json};
 
 use crate::support::client::Client;
+use crate::support::cluster::Cluster;
 use crate::support::node::{Node, wait_until};
 use crate::support::{tool, topic};
 
@@ -185,4 +186,29 @@ fn consumer_fails_if_its_last_commit_does() {
             "{ended:?}"
         );
     }
+}
+
+#[test]
+fn cancellation_takes_the_throttle_off_its_topics_although_a_broker_is_down() {
+    let mut cluster = Cluster::formatted(&[(1, "broker,controller"), (2, "broker")], &[]).started();
+    cluster.create_topic("t", &[&[1]], &[("leader.replication.throttled.replicas", "0:1")]);
+    cluster.node(2).terminate();
+    cluster.reassign("t", 0, &[2]);
+    let (address, plan) = (
+        cluster.node(1).address(),
+        cluster.node(1).data().with_file_name("plan"),
+    );
+    let moves = json!({"version": 1, "partitions": [{"topic": "t", "partition": 0, "replicas": [2]}]});
+    std::fs::write(&plan, moves.to_string()).unwrap();
+    let flags = "--cancel --command-property default.api.timeout.ms=2500 --reassignment-json-file";
+    let ended = tool::run(
+        address,
+        &format!("reassign-partitions {flags} {}", plan.display()),
+    );
+    assert!(ended.code == 1 && ended.stderr.contains("node 2"), "{ended:?}");
+    let configs = tool::run(address, "configs --describe --topic t");
+    assert!(
+        configs.code == 0 && !configs.stdout.contains("throttled"),
+        "{configs:?}"
+    );
 }

@@ -106,13 +106,14 @@ pub(super) async fn clear(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolRe
     let brokers = distinct(running.iter().map(|node| node.id).chain(plan.brokers()).collect());
     announce_brokers(call, brokers.clone());
     let rates = [LEADER_RATE, FOLLOWER_RATE, LOG_DIR_RATE];
-    alter(
-        cluster,
-        brokers
-            .iter()
-            .map(|id| (ConfigResource::broker(*id), deletions(&rates))),
-    )
-    .await?;
+    let clear_rates = |ids: Vec<i32>| {
+        let changes = ids
+            .into_iter()
+            .map(|id| (ConfigResource::broker(id), deletions(&rates)));
+        alter(cluster, changes)
+    };
+    let (present, absent) = (brokers.into_iter()).partition(|id| running.iter().any(|node| node.id == *id));
+    clear_rates(present).await?;
 
     let topics = distinct(Vec::from_iter(
         plan.entries.iter().map(|(partition, _)| &*partition.topic),
@@ -128,7 +129,9 @@ pub(super) async fn clear(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolRe
     .await;
     // The tool ends only when the brokers know of the changes.
     cluster.settle().await;
-    Ok(result?)
+    result?;
+    // This fails unless those brokers return, and must not leave the topics throttled.
+    Ok(clear_rates(absent).await?)
 }
 
 /// The brokers here and the topics below are printed in the order of Java's hash sets, as by Kafka's tool.
