@@ -112,13 +112,16 @@ fn of_ignored_key(config: &KafkaConfig, name: &str, text: &str) -> Option<String
         return Some(format!("because it is unknown. It resembles {nearest}"));
     }
     let name = name.strip_prefix("kafka.").unwrap_or(&name);
-    let key = match asks_for_longer_retention(config, name, text) {
-        true => "log.retention.ms",
-        false => OF_NODE.into_iter().find(|key| {
-            (resembles(name, key) || resembles(name, key.trim_start_matches("kavka.")))
-                && would_change(key, text, config.original(key))
-        })?,
-    };
+    if let Some(ms) = longer_retention_ms(config, name, text) {
+        // The key alone would invite a rename that keeps the number, and so deletes nearly all records.
+        return Some(format!(
+            "because it is unknown. It resembles log.retention.ms={ms}"
+        ));
+    }
+    let key = OF_NODE.into_iter().find(|key| {
+        (resembles(name, key) || resembles(name, key.trim_start_matches("kavka.")))
+            && would_change(key, text, config.original(key))
+    })?;
     Some(format!("because it is unknown. It resembles {key}"))
 }
 
@@ -131,22 +134,16 @@ fn requires_certificate(text: &str) -> bool {
     ["required", "true"].contains(&&*text.to_lowercase())
 }
 
-/// True for a key such as `retention.ms` or `log.retention.days` that would keep records which the node
-/// deletes.
-fn asks_for_longer_retention(config: &KafkaConfig, name: &str, text: &str) -> bool {
+/// The time that a key such as `retention.ms` or `log.retention.days` asks for, if it would keep records
+/// which the node deletes.
+fn longer_retention_ms(config: &KafkaConfig, name: &str, text: &str) -> Option<i64> {
     let units = [("d", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("ms", 1)];
-    let Some((subject, unit)) = name.trim_start_matches("log.").split_once('.') else {
-        return false;
-    };
-    let unit = units.into_iter().find(|(start, _)| unit.starts_with(start));
-    let (Some((_, unit_ms)), Ok(count)) = (unit, text.parse::<i64>()) else {
-        return false;
-    };
+    let (subject, unit) = name.trim_start_matches("log.").split_once('.')?;
+    let (_, unit_ms) = units.into_iter().find(|(start, _)| unit.starts_with(start))?;
+    let ms = text.parse::<i64>().ok()?.saturating_mul(unit_ms).max(-1);
     let in_force_ms = config.log_config.retention_ms;
-    resembles(subject, "retention")
-        && config.is_broker()
-        && in_force_ms >= 0
-        && (count < 0 || count.saturating_mul(unit_ms) > in_force_ms)
+    let is_longer = in_force_ms >= 0 && (ms < 0 || ms > in_force_ms);
+    (resembles(subject, "retention") && config.is_broker() && is_longer).then_some(ms)
 }
 
 /// Returns a listener of this node that the ignored setting would have protected, and the key that is meant.
@@ -275,8 +272,8 @@ mod safeguards_test {
             ("kavka.audit.path=hush", "resembles kavka.audit.file"),
             ("delete.topics.enable=false", "resembles delete.topic.enable"),
             ("min.in.sync.replicas=2", "resembles min.insync.replicas"),
-            ("log.retention.days=30", "resembles log.retention.ms"),
-            ("retention.ms=-1", "resembles log.retention.ms"),
+            ("log.retention.days=30", "resembles log.retention.ms=2592000000"),
+            ("retention.ms=-1", "resembles log.retention.ms=-1"),
             (
                 "listener.name.console.ssl.client.auth=required kavka.console.listener=localhost:5",
                 "https://",
