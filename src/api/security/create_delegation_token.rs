@@ -43,7 +43,7 @@ pub async fn handle(
     if context.scope() == ListenerScope::Broker {
         let response = forwarding::forward(context, &request, context.api_version).await?;
         if response.error_code == ErrorCode::None.code() {
-            check_still_logged_in(context, &response.token_id).await?;
+            check_still_logged_in(context, &response).await?;
         }
         return Ok(Reply::Value(response));
     }
@@ -65,20 +65,26 @@ pub async fn handle(
             state.create_delegation_token(creation, now_ms)
         })
         .await?;
-    check_still_logged_in(context, &token_id).await?;
     let response = response_with_principals(context, &request)
         .with_issue_timestamp_ms(token.issue_timestamp)
         .with_expiry_timestamp_ms(token.expiration_timestamp)
         .with_max_timestamp_ms(token.max_timestamp)
         .with_token_id(token_id.into())
         .with_hmac(hmac);
+    check_still_logged_in(context, &response).await?;
     Ok(Reply::Value(response))
 }
 
 /// A token that is made just after its user's deletion does not go with the user, so nobody may learn its
 /// HMAC. Once this node has acted on the token, it has also acted on such a deletion.
-async fn check_still_logged_in(context: &RequestContext, token_id: &str) -> Result<(), ErrorCode> {
-    let broker = &context.broker;
+async fn check_still_logged_in(
+    context: &RequestContext,
+    token: &CreateDelegationTokenResponse,
+) -> Result<(), ErrorCode> {
+    let (broker, token_id) = (&context.broker, token.token_id.as_str());
+    // A brief token can be swept before this node has seen it. It is of no use to anybody then.
+    let life_ms = token.expiry_timestamp_ms.saturating_sub(token.issue_timestamp_ms);
+    let wait = Duration::from_millis(life_ms.unsigned_abs()).min(TOKEN_WAIT_MAX);
     let mut published = broker.published_offset.clone();
     let is_known = |_: &i64| {
         broker
@@ -88,13 +94,13 @@ async fn check_still_logged_in(context: &RequestContext, token_id: &str) -> Resu
             .by_token_id
             .contains_key(token_id)
     };
-    let is_known = tokio::time::timeout(TOKEN_WAIT_MAX, published.wait_for(is_known))
+    let is_known = tokio::time::timeout(wait, published.wait_for(is_known))
         .await
         .is_ok();
     broker.wait_until_published().await;
     match context.tally.as_ref().is_some_and(|tally| tally.is_revoked()) {
         true => Err(ErrorCode::DelegationTokenRequestNotAllowed),
-        false if is_known => Ok(()),
+        false if is_known || wait < TOKEN_WAIT_MAX => Ok(()),
         false => Err(ErrorCode::RequestTimedOut),
     }
 }
