@@ -536,6 +536,8 @@ fn export_ends_when_the_password_of_its_user_is_changed() {
     download.write_all(request.as_bytes()).unwrap();
     download.read_exact(&mut status).unwrap();
     assert_eq!(&status, b"HTTP/1.1 200");
+    // A record shows that the export has logged in. Otherwise it would end by itself.
+    download.read_exact(&mut [0; 65_536]).unwrap();
     set_password("new");
     wait_until("the export is cut", || {
         node.output().contains("an export is cut short")
