@@ -23,6 +23,7 @@ use crate::dirs::folder::{Folder, FolderKind};
 use crate::dirs::partition_files::{PartitionDir, PartitionFiles};
 use crate::error::unless_disk_full;
 use crate::recovery::{CheckpointedOffsets, LogLoader};
+use crate::unified_log::durable::make_durable;
 use crate::{LogConfig, LogError, LogManager, RecoveryProgress, TopicPartition, UnifiedLog};
 use kavka_protocol::internal_topics::CLUSTER_METADATA_TOPIC;
 use kavka_telemetry::warn;
@@ -136,7 +137,9 @@ impl LogManager {
         // `dismissed` lists the partitions that have lost a folder in `load_folder`.
         self.is_assigned.lock().take();
         self.dismissed.lock().clear();
-        self.only_copies.lock().clear();
+        // A partition with one replica shows all its records from its first fetch on, also after a crash.
+        let only_copies = std::mem::take(&mut *self.only_copies.lock());
+        make_durable(only_copies.iter().filter_map(|name| logs.get(name)));
         self.publish_logs(logs, future_logs, &loaded_dirs.into_inner());
         self.seal_dirs();
         Ok(())

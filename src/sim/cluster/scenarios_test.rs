@@ -474,8 +474,7 @@ fn report_of_a_log_that_has_lost_records_since_does_not_count() {
 
 /// Only A and C get a second record, and B appends a rival with a higher epoch. C then acknowledges a retry
 /// of the second record. All three end up killed.
-fn fork(variant: u64) -> Scene {
-    let mut scene = Scene::new(variant, &[A, B, C]);
+fn fork(mut scene: Scene) -> Scene {
     let other = scene.world.complete("a producer has an id", async |mut client| {
         client.new_producer().await
     });
@@ -497,8 +496,9 @@ fn fork(variant: u64) -> Scene {
     scene
 }
 
+/// With durable acknowledgements, the commit epoch of C would protect the record too.
 fn all_return_after_a_fork(variant: u64) {
-    let mut scene = fork(variant);
+    let mut scene = fork(Scene::without_durable_acks(variant, &[A, B, C]));
     for id in [A, B] {
         scene.restart_until_unfenced(id);
     }
@@ -520,7 +520,7 @@ fn records_are_lost_if_any_log_may_win() {
 #[test]
 fn fork_wins_if_the_leader_that_acknowledged_the_retry_loses_its_disk() {
     passes(|variant| {
-        let mut scene = fork(variant);
+        let mut scene = fork(Scene::new(variant, &[A, B, C]));
         scene.world.replace_disk(C);
         assert_eq!(scene.recover(), 2);
         assert!(scene.world.invariants.borrow().has_lost(TOPIC.name));

@@ -31,6 +31,7 @@ use parking_lot::Mutex;
 use crate::checkpoint::PARTITION_METADATA;
 use crate::dirs::partition_files::{DELETED_SUFFIX, FileKind, file_name};
 use crate::error::unless_disk_full;
+use crate::manager::in_parallel;
 use crate::segment::{LogSegment, floor_segment};
 use crate::{LogError, LogOffsetMetadata, UnifiedLog};
 use kavka_io::disk::OpenMode;
@@ -50,6 +51,17 @@ fn mark_name(mark: i64) -> String {
 fn mark_in(name: &str) -> Option<i64> {
     let mark = name.split_once('.')?.0.parse().ok()?;
     (MARKS.contains(&mark) && mark_name(mark) == name).then_some(mark)
+}
+
+/// Waits until the uncommitted records of these logs are durable. An error takes its directory offline.
+pub(crate) fn make_durable<'a>(logs: impl Iterator<Item = &'a Arc<UnifiedLog>>) {
+    let logs = Vec::from_iter(logs.filter(|log| {
+        let safe_end = log.high_watermark().max(log.durable_end_offset());
+        log.files.context.has_durable_acks() && safe_end < log.log_end_offset()
+    }));
+    let _ = in_parallel(&logs, lanes::SYNCING_THREADS_MAX, |log| {
+        log.sync_to_log_end().or(Ok(()))
+    });
 }
 
 #[doc(hidden)]
