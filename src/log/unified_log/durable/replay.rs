@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::entries::{self, ENTRY_BYTES_MAX, Place};
 use super::journal::{JOURNAL, PAGE_BYTES};
@@ -134,7 +134,7 @@ impl LogDir {
         unless_gone(write()).map_err(|error| self.write_failed(segment, "writing", error))
     }
 
-    fn sync_segment(&self, segment: &PathBuf) -> Result<(), LogError> {
+    fn sync_segment(&self, segment: &Path) -> Result<(), LogError> {
         let synced = (self.disk().open(segment, OpenMode::Read)).and_then(|file| file.sync_data());
         unless_gone(synced).map_err(|error| self.fail(segment, "flushing", error))
     }
