@@ -64,7 +64,7 @@ def script_and_style_sheet_pass_eslint() -> None:
     directory.mkdir(exist_ok=True)
     for name in ("package.json", "eslint.config.mjs"):
         shutil.copy(HERE / name, directory)
-    assets = servers.ROOT / "src/console/assets"
+    assets = servers.ROOT / "src/operations/console/assets"
     for kind in ("js", "css"):
         (directory / f"console.{kind}").write_text(
             "".join(it.read_text() for it in sorted(assets.glob(f"*.{kind}")))

@@ -294,7 +294,7 @@ CHANGES = [
 
 
 def routes() -> set[str]:
-    pages = servers.ROOT / "src/console/pages"
+    pages = servers.ROOT / "src/operations/console/pages"
     source = "".join(path.read_text() for path in pages.rglob("*.rs"))
     return set(re.findall(r'Route::\w+\(\s*"([a-z-]*)"', source))
 

@@ -15,7 +15,7 @@ import struct
 import time
 import uuid
 
-SCHEMAS = pathlib.Path(__file__).resolve().parents[2] / "src" / "protocol" / "schemas" / "rpc.schema"
+SCHEMAS = pathlib.Path(__file__).resolve().parents[2] / "src/base/protocol/schemas/rpc.schema"
 
 
 def _in_range(text, version):

@@ -12,14 +12,14 @@ const FILES_IN_FOLDER_MAX: usize = 25;
 
 /// These must stay pure. Any other file is checked if its header calls it pure.
 const PURE_CORES: &[&str] = &[
-    "src/record/",
-    "src/coordinator/group/assignor/",
-    "src/coordinator/group/classic/",
-    "src/coordinator/group/membership/",
-    "src/coordinator/group/migration/",
-    "src/coordinator/group/offsets/",
-    "src/coordinator/group/shard/",
-    "src/collections/",
+    "src/base/record/",
+    "src/node/coordinators/coordinator/group/assignor/",
+    "src/node/coordinators/coordinator/group/classic/",
+    "src/node/coordinators/coordinator/group/membership/",
+    "src/node/coordinators/coordinator/group/migration/",
+    "src/node/coordinators/coordinator/group/offsets/",
+    "src/node/coordinators/coordinator/group/shard/",
+    "src/base/collections/",
 ];
 
 const IMPURE_WORDS: &[&str] = &[
@@ -67,12 +67,14 @@ fn sources() -> Vec<(String, String)> {
 
 /// Returns the folders in the table of ARCHITECTURE.md, from the top layer to the bottom.
 fn layers() -> Vec<&'static str> {
-    let rows = ARCHITECTURE.lines().filter_map(|line| line.strip_prefix("| `"));
-    rows.map(module_of).collect()
+    let first_cells = ARCHITECTURE.lines().filter_map(|line| line.split('|').nth(1));
+    Vec::from_iter(first_cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)))
 }
 
-fn module_of(path: &str) -> &str {
-    path.trim_start_matches("src/").split(['/', '.']).next().unwrap()
+/// Returns the folder of the crate with this short name.
+fn layer_of(name: &str) -> Option<&'static str> {
+    let mut layers = layers().into_iter();
+    layers.find(|layer| Path::new(layer).ends_with(name))
 }
 
 /// A `mod.rs` or a task may say that other files are pure. A file claims it for itself with a capital letter.
@@ -104,12 +106,12 @@ fn every_file_begins_with_its_purpose() {
 }
 
 /// Returns the folders of the crates that the manifest of `folder` names, also for its tests.
-fn dependencies_of(folder: &str) -> Vec<String> {
+fn dependencies_of(folder: &str) -> Vec<&'static str> {
     let manifest = fs::read_to_string(root().join(format!("src/{folder}/Cargo.toml"))).unwrap_or_default();
     let names = manifest
         .lines()
         .filter_map(|line| line.strip_prefix("kavka-")?.split(['.', ' ']).next());
-    names.map(|name| name.replace('-', "_")).collect()
+    Vec::from_iter(names.filter_map(|name| layer_of(&name.replace('-', "_"))))
 }
 
 /// The compiler lets a crate import only what its manifest names. This keeps the map true to the manifests.
@@ -117,16 +119,14 @@ fn dependencies_of(folder: &str) -> Vec<String> {
 fn imports_point_down_only() {
     let layers = layers();
     let mut offences = Vec::new();
-    for entry in fs::read_dir(root().join("src")).unwrap().map(Result::unwrap) {
-        if !entry.path().is_dir() {
+    for (name, _) in sources() {
+        let folder = name["src/".len()..].strip_suffix("lib.rs");
+        let Some(folder) = folder.filter(|it| !it.is_empty()) else {
             continue;
-        }
-        let folder = entry.file_name().into_string().unwrap();
+        };
         let own = layers.iter().position(|layer| *layer == folder);
         let above = &layers[..own.unwrap_or_else(|| panic!("ARCHITECTURE.md lacks {folder}"))];
-        let upward = dependencies_of(&folder)
-            .into_iter()
-            .filter(|name| above.contains(&name.as_str()));
+        let upward = dependencies_of(folder).into_iter().filter(|it| above.contains(it));
         offences.extend(upward.map(|name| format!("{folder} depends on {name}")));
     }
     fail_with(
@@ -138,14 +138,12 @@ fn imports_point_down_only() {
 /// The tools work with any Kafka cluster, so they know a node only by its requests.
 #[test]
 fn tools_import_nothing_of_the_inside_of_a_node() {
-    let layers = layers();
-    let place = |folder: &str| layers.iter().position(|layer| *layer == folder).unwrap();
-    let inside = &layers[place("server")..place("client")];
+    let mut tools = layers();
+    tools.retain(|it| it.starts_with("operations/") || it.starts_with("schemas/"));
+    assert!(tools.contains(&"operations/console/"));
     let mut offences = Vec::new();
-    for tool in &layers[place("console")..place("server")] {
-        let forbidden = dependencies_of(tool)
-            .into_iter()
-            .filter(|name| inside.contains(&name.as_str()));
+    for tool in tools {
+        let forbidden = dependencies_of(tool).into_iter().filter(|it| it.starts_with("node/"));
         offences.extend(forbidden.map(|name| format!("{tool} depends on {name}")));
     }
     fail_with(
@@ -249,19 +247,19 @@ fn pure_files_name_no_outside_world() {
 #[test]
 fn nodes_start_blocking_work_through_one_door() {
     let not_simulated = [
-        "src/balance/",
+        "src/operations/balance/",
         "src/cli/",
-        "src/console/",
-        "src/client/names.rs",
-        "src/client/sasl.rs",
+        "src/operations/console/",
+        "src/base/client/names.rs",
+        "src/base/client/sasl.rs",
         "src/embedded/",
-        "src/io/",
-        "src/metrics/",
-        "src/network/",
-        "src/security/",
-        "src/sim/",
-        "src/telemetry/log_output.rs",
-        "src/tools/",
+        "src/base/io/",
+        "src/base/metrics/",
+        "src/node/router/network/",
+        "src/base/security/",
+        "src/testing/sim/",
+        "src/base/telemetry/log_output.rs",
+        "src/operations/tools/",
     ];
     let mut offences = Vec::new();
     for (name, text) in sources() {
@@ -283,7 +281,7 @@ fn nodes_start_blocking_work_through_one_door() {
 /// `scripts/test-platforms` finds a call that macOS lacks, but not a path. The image is always Linux.
 #[test]
 fn only_the_platform_folder_depends_on_linux() {
-    let exempt = ["src/io/platform/", "src/cli/docker/", "src/sim/"];
+    let exempt = ["src/base/io/platform/", "src/cli/docker/", "src/testing/sim/"];
     let mut offences = Vec::new();
     for (name, text) in sources() {
         for word in ["\"/proc", "target_os", "target_env"] {
@@ -301,7 +299,7 @@ fn only_the_platform_folder_depends_on_linux() {
 fn only_tests_name_the_simulated_disk() {
     let mut offences = Vec::new();
     for (name, text) in sources() {
-        let is_for_tests = name.starts_with("src/sim/") || name.contains("/test_");
+        let is_for_tests = name.starts_with("src/testing/sim/") || name.contains("/test_");
         let code = code_of(text.split("#[cfg(test)]\nmod ").next().unwrap());
         if !is_for_tests && code.contains("sim_disk::") {
             offences.push(name);
@@ -347,10 +345,12 @@ fn architecture_is_one_page_whose_paths_exist() {
             .lines()
             .all(|line| line.chars().count() <= COLUMNS_MAX)
     );
-    let layers = layers();
-    let missing = ARCHITECTURE
-        .split('`')
-        .filter(|path| layers.contains(&module_of(path)) && !root().join("src").join(path).exists());
+    let missing = ARCHITECTURE.split('`').filter(|path| {
+        let (name, rest) = path.split_once('/').unwrap_or_default();
+        let file = layer_of(name).map(|layer| root().join("src").join(layer).join(rest));
+        !name.is_empty() && file.is_some_and(|file| !file.exists())
+            || layers().contains(path) && !root().join("src").join(path).exists()
+    });
     fail_with(
         "paths in ARCHITECTURE.md without a file",
         missing.map(str::to_owned).collect(),
@@ -437,7 +437,7 @@ fn no_leftovers() {
                 offences.push(format!("{name}: {word}"));
             }
         }
-        if name.starts_with("src/api/") && code_of(&text).contains(".unwrap()") {
+        if name.starts_with("src/node/router/api/") && code_of(&text).contains(".unwrap()") {
             offences.push(format!("{name}: unwrap on what a client sends"));
         }
     }
@@ -485,7 +485,7 @@ fn first_names(text: &str) -> Vec<&str> {
 /// Returns each file of `api/` and `api/pipeline/` with the modules of `api/` that it imports. A name that
 /// `api/lib.rs` re-exports stands for the module that it comes from.
 fn imports_of_the_machinery() -> BTreeMap<String, BTreeSet<String>> {
-    let map = code_of(&fs::read_to_string(root().join("src/api/lib.rs")).unwrap());
+    let map = code_of(&fs::read_to_string(root().join("src/node/router/api/lib.rs")).unwrap());
     let mut origins = BTreeMap::new();
     for export in map.split(" use ").skip(1) {
         let (module, rest) = export.split_once("::").unwrap();
@@ -494,13 +494,13 @@ fn imports_of_the_machinery() -> BTreeMap<String, BTreeSet<String>> {
     let mut imports = BTreeMap::new();
     for (name, text) in sources() {
         let (folder, file) = name.rsplit_once('/').unwrap();
-        if !["src/api", "src/api/pipeline"].contains(&folder) || ["lib.rs", "mod.rs"].contains(&file) {
+        if !["src/node/router/api", "src/node/router/api/pipeline"].contains(&folder) || ["lib.rs", "mod.rs"].contains(&file) {
             continue;
         }
         let code = code_of(text.split("#[cfg(test)]\nmod ").next().unwrap()).replace("crate::", "super::");
         let names = code.split("super::").skip(1).flat_map(first_names);
         let modules = names.map(|name| origins.get(name).unwrap_or(&name).to_string());
-        imports.insert(module_of(file).to_owned(), modules.collect());
+        imports.insert(file.trim_end_matches(".rs").to_owned(), modules.collect());
     }
     imports
 }
@@ -524,7 +524,7 @@ fn api_machinery_imports_in_no_circle() {
 
 #[test]
 fn only_the_table_imports_handlers() {
-    let is_handlers = |module: &str| !module.is_empty() && root().join("src/api").join(module).is_dir();
+    let is_handlers = |module: &str| !module.is_empty() && root().join("src/node/router/api").join(module).is_dir();
     let mut offences = Vec::new();
     for (file, imports) in imports_of_the_machinery() {
         for import in imports
@@ -552,10 +552,10 @@ fn api_files_open_with_key_and_versions() {
         };
         let wanted = format!("//! {} (key {}), {versions}", row.key.name(), row.key.code());
         let file = snake_case(row.key.name());
-        let is_handler = |name: &str| name.starts_with("src/api/") && name.ends_with(&format!("/{file}.rs"));
+        let is_handler = |name: &str| name.starts_with("src/node/router/api/") && name.ends_with(&format!("/{file}.rs"));
         let found = sources.iter().find(|(name, _)| is_handler(name));
         if !found.is_some_and(|(_, text)| text.starts_with(&wanted)) {
-            offences.push(format!("no {file}.rs in src/api/ begins with `{wanted}`"));
+            offences.push(format!("no {file}.rs in src/node/router/api/ begins with `{wanted}`"));
         }
     }
     fail_with("api files against the router table", offences);

@@ -386,7 +386,7 @@ def _check_warnings() -> None:
 
 def _check_passwords() -> None:
     """Each key of the type password is refused, as a secret or as one that the chart sets itself."""
-    rows = [line.split("\t") for line in (ROOT / "src/config/configs.tsv").read_text().splitlines()]
+    rows = [line.split("\t") for line in (ROOT / "src/base/config/configs.tsv").read_text().splitlines()]
     keys = [row[1] for row in rows if row[2:3] == ["PASSWORD"]]
     assert keys
     for key in keys:

@@ -6,7 +6,7 @@ use std::io::Read;
 use super::{SubscriptionRegex, TOO_LARGE};
 
 fn golden() -> String {
-    let compressed = include_bytes!("../../tests/golden/subscription-regex/patterns.txt.gz");
+    let compressed = include_bytes!("../../../tests/golden/subscription-regex/patterns.txt.gz");
     let mut text = String::new();
     flate2::read::GzDecoder::new(&compressed[..])
         .read_to_string(&mut text)

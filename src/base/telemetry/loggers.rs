@@ -134,8 +134,9 @@ mod loggers_test {
     #[test]
     fn every_logger_governs_modules_that_exist() {
         for module in super::all().flat_map(|(_, modules)| modules) {
-            let path = module.replacen("kavka", "src", 1).replace("::", "/");
-            let path = kavka_test_support::repository().join(path);
+            let mut names = module.split("::").skip(1);
+            let mut path = kavka_test_support::crate_folder(names.next().unwrap());
+            path.extend(names);
             assert!(path.is_dir() || path.with_extension("rs").is_file(), "{module}");
         }
     }

@@ -1,7 +1,7 @@
 //! The tools that talk to a cluster: Apache Kafka's stock tools, and kavka's own for what Kafka lacks.
 //!
 //! Each folder holds the tools for one subject, and lists them in its `TOOLS`. What they share with other
-//! commands is in `src/shell/`.
+//! commands is in `src/operations/shell/`.
 //!
 //! A stock tool prints to stdout what Apache Kafka 4.4's prints. Under the name of Kafka's script it also
 //! exits with that tool's code, because scripts read both. `compat-tests/stock-tools` compares them. As a

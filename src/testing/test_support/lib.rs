@@ -8,7 +8,14 @@ use std::path::{Path, PathBuf};
 
 /// The root of the checkout.
 pub fn repository() -> &'static Path {
-    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
+    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../.."))
+}
+
+/// Returns the folder of the crate with this short name, such as `raft`.
+pub fn crate_folder(name: &str) -> PathBuf {
+    let mut folders = include_str!("../../../Cargo.toml").split('"');
+    let folder = folders.find(|it| it.starts_with("src/") && it.ends_with(&format!("/{name}")));
+    repository().join(folder.unwrap_or(name))
 }
 
 /// Says that this machine cannot run the calling test, which should then return. With

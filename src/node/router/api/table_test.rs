@@ -19,7 +19,7 @@ fn rows_stay_within_what_kafka_serves() {
 
 #[test]
 fn docs_list_what_the_table_serves() {
-    let page = include_str!("../../docs/reference/broker/requests.md");
+    let page = include_str!("../../../../docs/reference/broker/requests.md");
     assert!(
         page.contains(&markdown()),
         "docs/reference/broker/requests.md must contain this table:\n{}",

@@ -23,7 +23,7 @@ use kavka_record::Batches;
 use kavka_record::checksum::batch_crc;
 use kavka_record::record_batch::CRC_OFFSET;
 
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/backup-1/store");
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/golden/backup-1/store");
 const PREFIX: &str = "prod/";
 const EDITS_MAX: usize = 12;
 const NUMBERS: [i64; 8] = [-1, 0, 1, 255, 1 << 31, (1 << 62) - 1, i64::MAX, i64::MIN];

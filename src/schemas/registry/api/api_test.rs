@@ -340,7 +340,7 @@ fn metadata_makes_another_id_but_serializers_find_the_schema_without_it() {
 #[test]
 fn topic_of_karapace_is_served_and_its_schemas_are_found_again() {
     let mut topic = Topic::default();
-    for line in include_str!("../../../tests/golden/schemas-karapace.tsv").lines() {
+    for line in include_str!("../../../../tests/golden/schemas-karapace.tsv").lines() {
         let (key, value) = line.split_once('\t').unwrap();
         topic.append(key, Some(value));
     }

@@ -21,7 +21,7 @@ use kavka_config::store_settings::CustomFields;
 use kavka_log::TopicPartition;
 use kavka_record::{Batches, records_of};
 
-const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/tiered");
+const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../../tests/golden/tiered");
 const SMALL_CACHE: (&str, &str) = ("kavka.remote.cache.bytes", "16777216");
 
 fn golden_lines(name: &str) -> Vec<Value> {

@@ -289,7 +289,7 @@ mod authorization_test {
     /// handler that forgets to authorize only if the handler's request is in that file.
     #[test]
     fn every_request_is_compared_with_apache_kafka_for_a_client_without_permissions() {
-        let recorded = include_str!("../../../compat-tests/security/expected/permissions.txt");
+        let recorded = include_str!("../../../../../compat-tests/security/expected/permissions.txt");
         for (scope, role) in [
             (ListenerScope::Broker, "broker"),
             (ListenerScope::Controller, "controller"),

@@ -17,7 +17,7 @@ struct Case {
 }
 
 fn cases() -> Vec<Case> {
-    let compressed = include_bytes!("../../../../tests/golden/assignor/cases.txt.gz");
+    let compressed = include_bytes!("../../../../../../tests/golden/assignor/cases.txt.gz");
     let mut text = String::new();
     flate2::read::GzDecoder::new(&compressed[..])
         .read_to_string(&mut text)
