@@ -1,10 +1,10 @@
 //! The ACLs that `kavka restore` brings back, and those that it must not.
 
-use crate::backup::Folder;
-use crate::backup_losses::{edit_checkpoints, edit_object};
-use crate::backup_schemas::damage;
-use crate::mirror::{produce, run};
-use crate::mirror_acls::{SECURED, change, commit, create_topics, wait_for_acls};
+use crate::backup::commands::Folder;
+use crate::backup::losses::{edit_checkpoints, edit_object};
+use crate::backup::schemas::damage;
+use crate::mirror::acls::{SECURED, change, commit, create_topics, wait_for_acls};
+use crate::mirror::commands::{produce, run};
 use crate::support::node::Node;
 
 #[test]

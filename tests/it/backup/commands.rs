@@ -10,9 +10,9 @@ use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
 use kavka::record::{BatchBuilder, BatchOptions};
 use tempfile::TempDir;
 
-use crate::mirror::{commit, next_value, produce, run, values, wait_for};
-use crate::mirror_acls::create_topics;
-use crate::schema_registry::{Http, node_with_registry};
+use crate::mirror::acls::create_topics;
+use crate::mirror::commands::{commit, next_value, produce, run, values, wait_for};
+use crate::schemas::registry::{Http, node_with_registry};
 use crate::support::client::Client;
 use crate::support::node::{Node, copy_dir, kavka_command, wait_until};
 use crate::support::tool::RunningTool;

@@ -9,10 +9,10 @@ use kavka::protocol::messages::{ListOffsetsRequest, OffsetFetchRequest, ProduceR
 use rustls::crypto::aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256;
 use serde_json::{Value, json};
 
-use crate::backup::{Folder, node_with_orders};
-use crate::full_disk::delete_records;
-use crate::mirror::{commit, produce, run, values, wait_for};
-use crate::mirror_acls::create_topics;
+use crate::backup::commands::{Folder, node_with_orders};
+use crate::log_store::full_disk::delete_records;
+use crate::mirror::acls::create_topics;
+use crate::mirror::commands::{commit, produce, run, values, wait_for};
 use crate::support::client::Client;
 use crate::support::front::{node_behind_proxy, rewrite};
 use crate::support::node::{Node, kavka_command, wait_until};

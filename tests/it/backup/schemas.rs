@@ -11,10 +11,10 @@ use std::{fs, thread};
 
 use serde_json::{Value, json};
 
-use crate::backup::Folder;
-use crate::mirror_acls::{create_topics, run};
-use crate::mirror_schemas::{ask, register, wait_until_equal};
-use crate::schema_registry::{Http, node_with_registry};
+use crate::backup::commands::Folder;
+use crate::mirror::acls::{create_topics, run};
+use crate::mirror::schemas::{ask, register, wait_until_equal};
+use crate::schemas::registry::{Http, node_with_registry};
 use crate::support::node::{Node, PATIENCE, kavka_command, wait_up_to};
 use crate::support::ports::Port;
 use crate::support::topic;

@@ -8,8 +8,8 @@ use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
 use serde_json::{Value, json};
 
 use crate::diagnosis::{Operator, own_kinds};
-use crate::metrics;
-use crate::mirror_status::{Running, console_page, stage};
+use crate::mirror::status::{Running, console_page, stage};
+use crate::monitoring::metrics;
 use crate::support::client::Client;
 use crate::support::node::{Node, wait_until};
 use crate::support::ports::Port;

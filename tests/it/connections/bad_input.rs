@@ -12,9 +12,9 @@ use kavka::protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, CreateTopicsResponse, DescribeGroupsResponse,
 };
 
-use super::support::client::{Client, encode_request};
-use super::support::node::{Node, PATIENCE, wait_until};
-use super::support::process::is_alone_with_files;
+use crate::support::client::{Client, encode_request};
+use crate::support::node::{Node, PATIENCE, wait_until};
+use crate::support::process::is_alone_with_files;
 
 /// A request's bytes without a size: header version 1 with a null client id, then `rest`.
 fn request(key: i16, version: i16, rest: &[u8]) -> Vec<u8> {

@@ -12,10 +12,10 @@ use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use kavka::protocol::ErrorCode;
 use kavka::protocol::messages::FetchRequest;
 
-use super::support::client::{Client, encode_request};
-use super::support::node::{Node, PATIENCE, wait_until};
-use super::support::process::{is_alone_with_files, resident_kib, resident_peak_kib, threads};
-use super::support::topic::{self, batch, fetch_request, large_batch, name, produce};
+use crate::support::client::{Client, encode_request};
+use crate::support::node::{Node, PATIENCE, wait_until};
+use crate::support::process::{is_alone_with_files, resident_kib, resident_peak_kib, threads};
+use crate::support::topic::{self, batch, fetch_request, large_batch, name, produce};
 
 fn small_round_trip(client: &mut Client) {
     let offset = produce(client, "small", 0, batch(None, &["value".to_owned()])).unwrap();

@@ -11,10 +11,10 @@ use kavka::protocol::ErrorCode;
 use kavka::record::varint::put_varlong;
 use kavka::record::{BatchBuilder, BatchHeader, BatchOptions, Compression};
 
-use super::support::client::Client;
-use super::support::node::{Node, PATIENCE, kavka_command, wait_until};
-use super::support::process::resident_peak_kib;
-use super::support::topic::{self, fetch_request, name, now_ms, produce};
+use crate::support::client::Client;
+use crate::support::node::{Node, PATIENCE, kavka_command, wait_until};
+use crate::support::process::resident_peak_kib;
+use crate::support::topic::{self, fetch_request, name, now_ms, produce};
 
 const VALUE_MIB: usize = 200;
 const PEAK_KIB_MAX: u64 = 150 * 1024;

@@ -7,9 +7,9 @@ use kavka::protocol::messages::{MetadataRequest, SaslAuthenticateRequest, SaslHa
 use kavka::security::tls::crypto_provider;
 use rustls::{ClientConfig, RootCertStore};
 
-use crate::check::assert_check;
-use crate::configs::{BROKER, DELETE, SET, alter, altered};
-use crate::metrics;
+use crate::monitoring::metrics;
+use crate::setup::check::assert_check;
+use crate::setup::configs::{BROKER, DELETE, SET, alter, altered};
 use crate::support::client::Client;
 use crate::support::node::{Node, wait_until};
 use crate::support::ports::Port;

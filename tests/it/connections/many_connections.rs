@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 use kavka::network::descriptors::raise_soft_limit;
 use kavka::protocol::messages::ApiVersionsRequest;
 
-use super::support::client::{Client, encode_request};
-use super::support::node::{Node, wait_until};
-use super::support::process::{
+use crate::support::client::{Client, encode_request};
+use crate::support::node::{Node, wait_until};
+use crate::support::process::{
     anonymous_kib, descriptors, is_alone_with_files, may_open_files, soft_limit_of_descriptors, threads,
 };
-use super::support::topic::{self, batch, fetch_request, produce};
+use crate::support::topic::{self, batch, fetch_request, produce};
 
 const CONNECTIONS: usize = 10_000;
 /// Where the generator connects; set in its own process only.
@@ -66,7 +66,7 @@ fn open_connections(address: SocketAddr) -> (Child, BufReader<ChildStdout>) {
     let mut generator = Command::new(std::env::current_exe().unwrap())
         .args([
             "--exact",
-            "many_connections::connection_generator",
+            "connections::many_connections::connection_generator",
             "--ignored",
             "--nocapture",
         ])

@@ -10,9 +10,9 @@ use kavka::protocol::messages::{
     list_offsets_request, metadata_request, produce_request,
 };
 
-use super::support::client::Client;
-use super::support::node::{Node, wait_until};
-use super::support::topic::{self, batch, fetch_request, name, produce};
+use crate::support::client::Client;
+use crate::support::node::{Node, wait_until};
+use crate::support::topic::{self, batch, fetch_request, name, produce};
 
 /// A node with one record in `t`.
 fn node_with_a_record() -> (Node, Client) {

@@ -6,8 +6,8 @@ use kavka::protocol::messages::alter_client_quotas_request::{EntityData, EntryDa
 use kavka::protocol::messages::{AlterClientQuotasRequest, ApiVersionsRequest, CreateTopicsRequest};
 use kavka::protocol::{ErrorCode, StrBytes};
 
-use crate::configs::{BROKER, SET, alter, altered};
-use crate::metrics::{page, value};
+use crate::monitoring::metrics::{page, value};
+use crate::setup::configs::{BROKER, SET, alter, altered};
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, PATIENCE, wait_until};

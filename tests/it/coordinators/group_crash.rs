@@ -26,7 +26,7 @@ use kavka::protocol::messages::{
 };
 use kavka::protocol::{ErrorCode, StrBytes};
 
-use crate::groups::{
+use crate::coordinators::groups::{
     HEARTBEAT, JOIN_GROUP, OFFSET_COMMIT, OFFSET_FETCH, SYNC_GROUP, find_coordinator, group, is_coming,
     join_request, text,
 };

@@ -19,7 +19,7 @@ use kavka::protocol::messages::{
 };
 use kavka::record::{BatchBuilder, BatchOptions};
 
-use crate::groups::{
+use crate::coordinators::groups::{
     OFFSET_COMMIT, commit_request, fetch_offset, group, heartbeat, is_coming, join_alone, text,
 };
 use crate::support::client::Client;

@@ -16,12 +16,12 @@ use kavka::protocol::messages::*;
 use kavka::record::{BatchBuilder, BatchOptions, Batches, crc_is_valid, records_of};
 use uuid::Uuid;
 
-use super::metrics::{page, value};
-use super::support::client::Client;
-use super::support::cluster::Cluster;
-use super::support::node::{Node, PATIENCE, wait_until};
-use super::support::ports::Port;
-use super::support::topic;
+use crate::monitoring::metrics::{page, value};
+use crate::support::client::Client;
+use crate::support::cluster::Cluster;
+use crate::support::node::{Node, PATIENCE, wait_until};
+use crate::support::ports::Port;
+use crate::support::topic;
 
 const GROUP: &str = "work:ers";
 const TOPIC: &str = "jobs";

@@ -11,8 +11,8 @@ use kavka::protocol::messages::{
 use kavka::protocol::{ErrorCode, StrBytes};
 use kavka::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
-use crate::acls::allow;
-use crate::metrics;
+use crate::monitoring::metrics;
+use crate::security::acls::allow;
 use crate::support::client::Client;
 use crate::support::node::{Node, wait_until};
 use crate::support::ports::Port;

@@ -8,7 +8,7 @@ use kavka::protocol::messages::ProduceRequest;
 
 use super::Operator;
 use super::reports::Gauges;
-use crate::full_disk::SmallDisk;
+use crate::log_store::full_disk::SmallDisk;
 use crate::support::client::Client;
 use crate::support::cluster::{CONTROLLER_ID, Cluster};
 use crate::support::node::{Node, wait_until};

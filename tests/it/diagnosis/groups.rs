@@ -5,8 +5,8 @@ use kavka::protocol::messages::{ConsumerGroupHeartbeatRequest, LeaveGroupRequest
 use kavka::record::BatchBuilder;
 
 use super::Operator;
-use crate::groups::{find_coordinator, group, join_alone};
-use crate::offsets::commit;
+use crate::coordinators::groups::{find_coordinator, group, join_alone};
+use crate::coordinators::offsets::commit;
 use crate::support::client::Client;
 use crate::support::node::{Node, wait_until};
 use crate::support::topic;
@@ -109,7 +109,7 @@ fn retention_leaves_the_topics_of_the_cluster_alone() {
         topic::produce(&mut client, name, 0, topic::large_batch(100)).unwrap();
     }
     find_coordinator(&mut client, "readers");
-    crate::offsets::commit(&mut client, "readers", "orders", &[(0, 1)]);
+    crate::coordinators::offsets::commit(&mut client, "readers", "orders", &[(0, 1)]);
     let earliest = |name| operator.run("get-offsets", &format!("--topic {name} --time earliest"));
     for name in ["_schemas", "__consumer_offsets", "orders"] {
         let change = "--add-config cleanup.policy=delete,retention.ms=1,retention.bytes=0";

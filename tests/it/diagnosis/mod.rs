@@ -12,6 +12,7 @@ mod restarts;
 mod routes;
 mod settings;
 mod shares;
+mod silent_failures;
 mod store;
 mod topics;
 mod transactions;

@@ -5,7 +5,7 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{Operator, kinds};
-use crate::last_copy::{SHORT_SESSIONS, kill_all, lose_page_cache};
+use crate::replication::last_copy::{SHORT_SESSIONS, kill_all, lose_page_cache};
 use crate::support::cluster::{CONTROLLER_ID, Cluster};
 use crate::support::node::Node;
 use crate::support::ports::Port;

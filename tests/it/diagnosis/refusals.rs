@@ -10,8 +10,8 @@ use kavka::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 use super::reports::Gauges;
 use super::{Operator, kinds};
-use crate::acls::allow;
-use crate::groups::{find_coordinator, group};
+use crate::coordinators::groups::{find_coordinator, group};
+use crate::security::acls::allow;
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, wait_until};

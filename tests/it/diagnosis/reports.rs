@@ -7,8 +7,8 @@ use kavka::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 use serde_json::Value;
 
 use super::Operator;
-use crate::acls::allow;
-use crate::metrics::{page, value};
+use crate::monitoring::metrics::{page, value};
+use crate::security::acls::allow;
 use crate::support::client::Client;
 use crate::support::cluster::{CONTROLLER_ID, Cluster};
 use crate::support::node::{Node, wait_until};

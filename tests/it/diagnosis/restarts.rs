@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::Operator;
-use crate::sasl::{scram_cluster, set_password};
+use crate::security::sasl::{scram_cluster, set_password};
 use crate::support::cluster::{CONTROLLER_ID, Cluster};
 use crate::support::node::{Node, wait_until};
 

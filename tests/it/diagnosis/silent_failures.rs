@@ -6,12 +6,12 @@ use kavka::protocol::messages::offset_commit_request::{
 use kavka::protocol::messages::{ApiVersionsRequest, ConsumerGroupHeartbeatRequest, OffsetCommitRequest};
 use kavka::record::BatchBuilder;
 
-use crate::copy_append::MARKED;
+use crate::coordinators::groups::{find_coordinator, group};
+use crate::coordinators::offsets::commit;
 use crate::diagnosis::{Operator, kinds, own_kinds};
-use crate::groups::{find_coordinator, group};
-use crate::metrics;
-use crate::offsets::commit;
-use crate::schema_registry::{Http, node_with_registry};
+use crate::mirror::copy_append::MARKED;
+use crate::monitoring::metrics;
+use crate::schemas::registry::{Http, node_with_registry};
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, wait_until};

@@ -4,7 +4,7 @@ use kavka::protocol::messages::{EndTxnRequest, InitProducerIdRequest, ProducerId
 use kavka::record::{BatchBuilder, BatchOptions};
 
 use super::{Operator, kinds};
-use crate::groups::{OFFSET_COMMIT, commit_request, find_coordinator, join_alone, text};
+use crate::coordinators::groups::{OFFSET_COMMIT, commit_request, find_coordinator, join_alone, text};
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, wait_until};

@@ -6,8 +6,8 @@ use kavka::protocol::messages::alter_replica_log_dirs_request::{
 use kavka::protocol::messages::{AlterReplicaLogDirsRequest, CreateTopicsRequest, DescribeLogDirsRequest};
 use kavka::protocol::{ErrorCode, StrBytes};
 
-use crate::configs::{BROKER, DELETE, SET, alter, altered};
-use crate::metrics;
+use crate::monitoring::metrics;
+use crate::setup::configs::{BROKER, DELETE, SET, alter, altered};
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, wait_until};

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use kavka::protocol::messages::{DeleteTopicsRequest, MetadataRequest};
 
-use crate::metrics;
+use crate::monitoring::metrics;
 use crate::support::cluster::{CONTROLLER_ID, Cluster};
 use crate::support::node::{Node, copy_dir, wait_until};
 use crate::support::ports::Port;

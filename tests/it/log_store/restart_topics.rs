@@ -11,10 +11,10 @@ use std::time::Duration;
 use kafka_protocol::messages::MetadataRequest;
 use kavka::protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest, create_topics_request};
 
-use super::restart::rounds;
-use super::support::client::Client;
-use super::support::node::{Node, wait_until};
-use super::support::topic::{batch, name, produce};
+use crate::log_store::restart::rounds;
+use crate::support::client::Client;
+use crate::support::node::{Node, wait_until};
+use crate::support::topic::{batch, name, produce};
 
 const PARTITIONS: i32 = 3;
 

@@ -9,9 +9,9 @@ use kavka::protocol::messages::{ListOffsetsRequest, list_offsets_request};
 use kavka::record::{Batches, crc_is_valid};
 use serde_json::Value;
 
-use super::support::client::Client;
-use super::support::node::Node;
-use super::support::topic::{self, fetch_request, name};
+use crate::support::client::Client;
+use crate::support::node::Node;
+use crate::support::topic::{self, fetch_request, name};
 
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;

@@ -8,7 +8,7 @@ use kavka::protocol::records::metadata::{ConfigRecord, MetadataRecord};
 use kavka::protocol::special_timestamps::{EARLIEST, LATEST, LATEST_TIERED};
 use kavka::record::{BatchBuilder, BatchOptions, Batches};
 
-use crate::configs::{BROKER, SET, TOPIC, alter, altered};
+use crate::setup::configs::{BROKER, SET, TOPIC, alter, altered};
 use crate::support::cluster::{CONTROLLER_ID, Cluster};
 use crate::support::node::{Node, wait_until};
 use crate::support::topic;
@@ -56,7 +56,7 @@ fn broker_ends_when_it_gets_a_tiered_replica_and_does_not_start_with_one() {
     let reason = "1 topic(s) with remote.storage.enable=true, such as archive.";
     cluster.node(1).wait_for_failure(reason);
 
-    let refusal = crate::refused_starts::line_of(&[&cluster.node(1).properties_path()]);
+    let refusal = crate::setup::refused_starts::line_of(&[&cluster.node(1).properties_path()]);
     assert!(refusal.contains(reason), "{refusal}");
 
     cluster.produce("plain", 0, "a broker without such a replica serves");
@@ -72,7 +72,7 @@ fn broker_does_not_start_while_a_replica_may_need_records_from_the_store() {
     cluster.produce("archive", 0, "its folder exists");
     cluster.node(1).terminate();
     std::fs::write(cluster.node(1).data().join("archive-0/.kavka_tiered"), "").unwrap();
-    let refusal = crate::refused_starts::line_of(&[&cluster.node(1).properties_path()]);
+    let refusal = crate::setup::refused_starts::line_of(&[&cluster.node(1).properties_path()]);
     assert!(
         refusal.contains("may still need records from remote storage"),
         "{refusal}"

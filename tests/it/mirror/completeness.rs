@@ -7,12 +7,12 @@ use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
 use kavka::protocol::messages::{FetchRequest, TransactionalId};
 use kavka::record::{BatchBuilder, BatchOptions, Batches};
 
-use crate::copy_append::Copier;
 use crate::diagnosis::Operator;
-use crate::full_disk::delete_records;
-use crate::metrics;
-use crate::mirror::{produce, run, values, wait_for};
-use crate::mirror_acls::create_topics;
+use crate::log_store::full_disk::delete_records;
+use crate::mirror::acls::create_topics;
+use crate::mirror::commands::{produce, run, values, wait_for};
+use crate::mirror::copy_append::Copier;
+use crate::monitoring::metrics;
 use crate::support::client::Client;
 use crate::support::front::{node_behind_proxy, rewrite};
 use crate::support::mirror::MirrorFile;

@@ -21,7 +21,7 @@ use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, wait_until};
 use crate::support::{tool, topic};
-use crate::{acls, configs};
+use crate::{security::acls, setup::configs};
 
 pub const MARKED: (&str, &str) = (MARK_KEY, "27");
 /// The highest version of KafkaJS and kafka-go.

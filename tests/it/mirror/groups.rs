@@ -11,10 +11,10 @@ use kavka::protocol::messages::offset_commit_request::{
 use kavka::protocol::messages::{GroupId, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest};
 use kavka::protocol::special_timestamps::EARLIEST;
 
-use crate::backup::Folder;
+use crate::backup::commands::Folder;
 use crate::diagnosis::Operator;
-use crate::mirror::{commit, produce, run, wait_for};
-use crate::mirror_acls::{change, create_topics};
+use crate::mirror::acls::{change, create_topics};
+use crate::mirror::commands::{commit, produce, run, wait_for};
 use crate::support::client::Client;
 use crate::support::front::{node_behind_proxy, rewrite};
 use crate::support::mirror::MirrorFile;

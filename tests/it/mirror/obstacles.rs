@@ -8,12 +8,12 @@ use bytes::Bytes;
 use kavka::protocol::messages::DescribeLogDirsRequest;
 use serde_json::Value;
 
-use crate::backup::Folder;
-use crate::backup_schemas::proxy;
+use crate::backup::commands::Folder;
+use crate::backup::schemas::proxy;
 use crate::diagnosis::Operator;
-use crate::mirror_acls::{SECURED, change, create_topics, wait_for_acls};
-use crate::mirror_schemas::{ask, register, wait_until_equal};
-use crate::schema_registry::node_with_registry;
+use crate::mirror::acls::{SECURED, change, create_topics, wait_for_acls};
+use crate::mirror::schemas::{ask, register, wait_until_equal};
+use crate::schemas::registry::node_with_registry;
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::front::{node_behind_proxy, rewrite};
@@ -79,7 +79,7 @@ fn topic_that_is_created_later_has_its_acls_before_its_records() {
     mirror.start("run");
     wait_for_acls(&node, "app@orders");
     create_topics(&source, "later");
-    crate::mirror::produce(&source, "later", "a").unwrap();
+    crate::mirror::commands::produce(&source, "later", "a").unwrap();
     wait_until("later is copied", || has_records(&node, "later"));
     mirror.kill();
     wait_for_acls(&node, "app@orders app@later");
@@ -119,7 +119,7 @@ fn copies_get_the_replicas_and_the_minimum_of_their_source() {
     backup.expect(source, "backup run --once", 0, &[]);
     backup.expect(node, "restore --rename orders=restored", 0, &[]);
     for name in ["orders", "restored"] {
-        let described = crate::mirror::run(node, &format!("topics --describe --topic {name}"));
+        let described = crate::mirror::commands::run(node, &format!("topics --describe --topic {name}"));
         assert!(
             described.contains("ReplicationFactor: 2") && described.contains("min.insync.replicas=2"),
             "{described}"
@@ -145,7 +145,7 @@ fn revoked_acl_is_named_and_a_source_that_suddenly_has_none_holds_up_new_topics(
     mirror.expect("verify", 0, &extra);
 
     create_topics(&source, "later");
-    crate::mirror::produce(&source, "later", "a").unwrap();
+    crate::mirror::commands::produce(&source, "later", "a").unwrap();
     mirror.start("run");
     mirror.wait_for("later, orders wait for their ACLs. The source shows no ACL at all");
     Operator::at(&node).sees("mirror_incomplete", "shows no ACL at all");
@@ -179,7 +179,7 @@ fn left_out_topic_that_is_then_hidden_still_fails_verify() {
     let (source, node) = (Node::start(&OPEN_WITHOUT_ACLS), Node::start(&[]));
     create_topics(&source, "orders payments");
     create_topics(&node, "payments");
-    crate::mirror::produce(&node, "payments", "a").unwrap();
+    crate::mirror::commands::produce(&node, "payments", "a").unwrap();
     let mut mirror = MirrorFile::new(&source, &node, "acls=none");
     mirror.start("run");
     Operator::at(&node).sees("mirror_topic_left_out", "payments");
@@ -395,7 +395,7 @@ fn copier_and_backup_find_a_source_whose_brokers_all_have_new_addresses() {
     });
     let (node, mut backup) = (Node::start(&[]), Folder::new());
     create_topics(&source, "early late");
-    crate::mirror::produce(&source, "early", "a").unwrap();
+    crate::mirror::commands::produce(&source, "early", "a").unwrap();
     let mut mirror = MirrorFile::new(&source, &node, "");
     mirror.start("run");
     wait_until("early is copied", || has_records(&node, "early"));
@@ -408,7 +408,7 @@ fn copier_and_backup_find_a_source_whose_brokers_all_have_new_addresses() {
         &format!("PLAINTEXT://{}", source.address()),
     )]);
     source.start_again();
-    crate::mirror::produce(&source, "late", "a").unwrap();
+    crate::mirror::commands::produce(&source, "late", "a").unwrap();
     // Both give the old address ten seconds before they ask the bootstrap server.
     wait_up_to(2 * PATIENCE, "late is copied", || has_records(&node, "late"));
     wait_until("late is backed up", || {

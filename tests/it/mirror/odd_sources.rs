@@ -10,8 +10,8 @@ use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, BrokerId, MetadataReq
 use kavka::record::{BatchBuilder, BatchOptions, Batches, records_of};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::backup::Folder;
-use crate::mirror::{commit, next_value, produce, values, wait_for};
+use crate::backup::commands::Folder;
+use crate::mirror::commands::{commit, next_value, produce, values, wait_for};
 use crate::support::client::Client;
 use crate::support::front::{node_behind, rewrite, serve_proxy};
 use crate::support::mirror::MirrorFile;

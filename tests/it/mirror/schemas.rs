@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::mirror_acls::create_topics;
-use crate::schema_registry::{Http, node_with_registry};
+use crate::mirror::acls::create_topics;
+use crate::schemas::registry::{Http, node_with_registry};
 use crate::support::mirror::MirrorFile;
 use crate::support::node::{Node, wait_until};
 use crate::support::ports::Port;

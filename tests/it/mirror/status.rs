@@ -8,9 +8,9 @@ use kavka::record::{BatchBuilder, BatchOptions};
 use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
 use serde_json::json;
 
-use crate::copy_append::{Copier, MARKED};
 use crate::diagnosis::{Operator, own_kinds};
-use crate::metrics;
+use crate::mirror::copy_append::{Copier, MARKED};
+use crate::monitoring::metrics;
 use crate::support::client::Client;
 use crate::support::mirror::MirrorFile;
 use crate::support::node::{Node, wait_until};

@@ -8,8 +8,8 @@ use kavka::protocol::{ApiKey, ErrorCode};
 use kavka::record::Compression;
 use kavka::record::compression::compress;
 
-use crate::configs::{SET, alter, altered};
-use crate::metrics::{page, value};
+use crate::monitoring::metrics::{page, value};
+use crate::setup::configs::{SET, alter, altered};
 use crate::support::client::Client;
 use crate::support::node::{Node, wait_until};
 use crate::support::ports::Port;

@@ -1,4 +1,4 @@
-//! What a node answers to `kavka clients`. `operating_tools.rs` has the command itself.
+//! What a node answers to `kavka clients`. `tools/clients_changes_and_lag.rs` has the command itself.
 
 use std::io::Write;
 
@@ -11,8 +11,8 @@ use kavka::security::acl::{CLUSTER_NAME, ResourceType};
 use kavka_concepts::activity::clients::{Application, ClientsQuestion, NodeClients};
 use kavka_concepts::activity::{ActivityAnswer, ActivityQuestion, ActivityRequest};
 
-use crate::acls::allow;
-use crate::sasl::{PLAIN_JAAS_KEY, PLAIN_LISTENER, PLAIN_MODULE, authenticate};
+use crate::security::acls::allow;
+use crate::security::sasl::{PLAIN_JAAS_KEY, PLAIN_LISTENER, PLAIN_MODULE, authenticate};
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, wait_until};

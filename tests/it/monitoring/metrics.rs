@@ -7,11 +7,11 @@ use std::time::Instant;
 use bytes::Bytes;
 use kavka::record::{BatchBuilder, BatchOptions};
 
-use super::support::client::Client;
-use super::support::node::{Node, PATIENCE, wait_until};
-use super::support::ports::Port;
-use super::support::process::is_alone_with_files;
-use super::support::topic::{self, produce};
+use crate::support::client::Client;
+use crate::support::node::{Node, PATIENCE, wait_until};
+use crate::support::ports::Port;
+use crate::support::process::is_alone_with_files;
+use crate::support::topic::{self, produce};
 
 pub fn ask(port: u16, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(SocketAddr::from(([127, 0, 0, 1], port))).unwrap();

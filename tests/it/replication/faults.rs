@@ -12,8 +12,8 @@ use kavka::protocol::messages::alter_partition_reassignments_request::{
 };
 use kavka::protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId, ProduceRequest};
 
-use crate::full_disk::{SmallDisk, delete_records};
-use crate::metrics::{page, value};
+use crate::log_store::full_disk::{SmallDisk, delete_records};
+use crate::monitoring::metrics::{page, value};
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{DURABLE_ACKS, Node, kavka_command, wait_until};

@@ -6,7 +6,7 @@ use std::fs;
 
 use kavka::protocol::messages::ElectLeadersRequest;
 
-use crate::metrics;
+use crate::monitoring::metrics;
 use crate::support::cluster::{CONTROLLER_ID, Cluster};
 use crate::support::node::{Node, wait_until};
 use crate::support::ports::Port;

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-const ARCHITECTURE: &str = include_str!("../../ARCHITECTURE.md");
+const ARCHITECTURE: &str = include_str!("../../../ARCHITECTURE.md");
 const COLUMNS_MAX: usize = 110;
 const FUNCTION_LINES_MAX: usize = 70;
 const FILES_IN_FOLDER_MAX: usize = 25;
@@ -126,7 +126,9 @@ fn imports_point_down_only() {
         };
         let own = layers.iter().position(|layer| *layer == folder);
         let above = &layers[..own.unwrap_or_else(|| panic!("ARCHITECTURE.md lacks {folder}"))];
-        let upward = dependencies_of(folder).into_iter().filter(|it| above.contains(it));
+        let upward = dependencies_of(folder)
+            .into_iter()
+            .filter(|it| above.contains(it));
         offences.extend(upward.map(|name| format!("{folder} depends on {name}")));
     }
     fail_with(
@@ -143,7 +145,9 @@ fn tools_import_nothing_of_the_inside_of_a_node() {
     assert!(tools.contains(&"operations/console/"));
     let mut offences = Vec::new();
     for tool in tools {
-        let forbidden = dependencies_of(tool).into_iter().filter(|it| it.starts_with("node/"));
+        let forbidden = dependencies_of(tool)
+            .into_iter()
+            .filter(|it| it.starts_with("node/"));
         offences.extend(forbidden.map(|name| format!("{tool} depends on {name}")));
     }
     fail_with(
@@ -494,7 +498,9 @@ fn imports_of_the_machinery() -> BTreeMap<String, BTreeSet<String>> {
     let mut imports = BTreeMap::new();
     for (name, text) in sources() {
         let (folder, file) = name.rsplit_once('/').unwrap();
-        if !["src/node/router/api", "src/node/router/api/pipeline"].contains(&folder) || ["lib.rs", "mod.rs"].contains(&file) {
+        if !["src/node/router/api", "src/node/router/api/pipeline"].contains(&folder)
+            || ["lib.rs", "mod.rs"].contains(&file)
+        {
             continue;
         }
         let code = code_of(text.split("#[cfg(test)]\nmod ").next().unwrap()).replace("crate::", "super::");
@@ -524,7 +530,8 @@ fn api_machinery_imports_in_no_circle() {
 
 #[test]
 fn only_the_table_imports_handlers() {
-    let is_handlers = |module: &str| !module.is_empty() && root().join("src/node/router/api").join(module).is_dir();
+    let is_handlers =
+        |module: &str| !module.is_empty() && root().join("src/node/router/api").join(module).is_dir();
     let mut offences = Vec::new();
     for (file, imports) in imports_of_the_machinery() {
         for import in imports
@@ -552,10 +559,13 @@ fn api_files_open_with_key_and_versions() {
         };
         let wanted = format!("//! {} (key {}), {versions}", row.key.name(), row.key.code());
         let file = snake_case(row.key.name());
-        let is_handler = |name: &str| name.starts_with("src/node/router/api/") && name.ends_with(&format!("/{file}.rs"));
+        let is_handler =
+            |name: &str| name.starts_with("src/node/router/api/") && name.ends_with(&format!("/{file}.rs"));
         let found = sources.iter().find(|(name, _)| is_handler(name));
         if !found.is_some_and(|(_, text)| text.starts_with(&wanted)) {
-            offences.push(format!("no {file}.rs in src/node/router/api/ begins with `{wanted}`"));
+            offences.push(format!(
+                "no {file}.rs in src/node/router/api/ begins with `{wanted}`"
+            ));
         }
     }
     fail_with("api files against the router table", offences);

@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::schema_registry::{Http, node_with_registry};
+use crate::schemas::registry::{Http, node_with_registry};
 use crate::support::client::Client;
 use crate::support::node::{Node, kavka_command, wait_until};
 use crate::support::ports::Port;

@@ -11,7 +11,7 @@ use kavka::protocol::messages::{
 };
 use kavka::security::acl::{AclOperation, CLUSTER_NAME, ResourceType, codes};
 
-use crate::configs;
+use crate::setup::configs;
 use crate::support::client::Client;
 use crate::support::cluster::{CONTROLLER_ID, Cluster};
 use crate::support::node::{Node, wait_until};

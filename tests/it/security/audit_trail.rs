@@ -11,9 +11,9 @@ use kavka_concepts::activity::changes::{Change, ChangeOutcome, NodeChanges, merg
 use kavka_concepts::activity::{ActivityAnswer, ActivityQuestion};
 use serde_json::{Value, json};
 
-use crate::acls::allow;
-use crate::client_table::{ask, log_in, secured_node};
-use crate::schema_registry::Http;
+use crate::monitoring::client_table::{ask, log_in, secured_node};
+use crate::schemas::registry::Http;
+use crate::security::acls::allow;
 use crate::support::client::Client;
 use crate::support::cluster::{CONTROLLER_ID, Cluster};
 use crate::support::node::{Node, wait_until};
@@ -538,7 +538,7 @@ fn no_client_writes_a_line_of_the_log_or_of_a_table_and_no_url_shows_its_passwor
     );
 
     wait_for_coordinator(&mut client);
-    let join = crate::groups::join_request("a\nforged", StrBytes::new());
+    let join = crate::coordinators::groups::join_request("a\nforged", StrBytes::new());
     wait_until("the group is formed", || client.call(3, &join).error_code == 0);
     wait_until("the group is logged", || node.output().contains(r"a\nforged"));
     let [list, table] =
@@ -743,7 +743,7 @@ fn padding_hides_no_value_that_counts() {
         .iter()
         .map(|key| (key.as_str(), 1, ""))
         .chain([("retention.ms", 0, "1")]);
-    crate::configs::alter(&mut client, 2, "orders", &Vec::from_iter(configs));
+    crate::setup::configs::alter(&mut client, 2, "orders", &Vec::from_iter(configs));
     let mut partitions = vec![DeleteRecordsPartition::default(); 201];
     partitions[200].offset = -1;
     let mut topics = vec![

@@ -5,8 +5,8 @@ use kavka::protocol::messages::alter_configs_request::{AlterConfigsResource, Alt
 use kavka::protocol::messages::delete_topics_request::DeleteTopicState;
 use kavka::protocol::messages::{AlterConfigsRequest, DeleteTopicsRequest};
 
-use crate::copy_append::MARKED;
 use crate::diagnosis::Operator;
+use crate::mirror::copy_append::MARKED;
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::mirror::MirrorFile;

@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
 use kavka::protocol::ErrorCode;
 
-use crate::check::assert_check;
-use crate::configs::{BROKER, DELETE, SET, alter};
+use crate::setup::check::assert_check;
+use crate::setup::configs::{BROKER, DELETE, SET, alter};
 use crate::support::client::Client;
 use crate::support::cluster::{CONTROLLER_ID, Cluster};
 use crate::support::node::{Node, wait_until};

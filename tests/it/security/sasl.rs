@@ -18,8 +18,8 @@ use kavka::protocol::messages::{
 use kavka::security::sasl::SaslClient;
 use kavka::security::sasl::scram::ScramMechanism;
 
-use crate::metrics;
-use crate::refused_starts::Refused;
+use crate::monitoring::metrics;
+use crate::setup::refused_starts::Refused;
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, wait_until};

@@ -12,9 +12,9 @@ use rcgen::{BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, D
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{AlertDescription, ClientConfig, RootCertStore};
 
-use crate::check::assert_check;
-use crate::configs::{BROKER, SET, alter};
-use crate::metrics;
+use crate::monitoring::metrics;
+use crate::setup::check::assert_check;
+use crate::setup::configs::{BROKER, SET, alter};
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, kavka_command, wait_until};

@@ -7,7 +7,7 @@ use kavka::protocol::messages::{
 };
 use kavka::protocol::{ErrorCode, StrBytes};
 
-use crate::check::assert_check;
+use crate::setup::check::assert_check;
 use crate::support::client::Client;
 use crate::support::node::{Node, wait_until};
 use crate::support::topic::{self, batch, produce};

@@ -3,8 +3,8 @@
 use kavka::protocol::messages::metadata_request::MetadataRequestTopic;
 use kavka::protocol::messages::{ApiVersionsRequest, MetadataRequest};
 
-use crate::check::assert_check;
-use crate::configs::{BROKER, SET, alter, altered};
+use crate::setup::check::assert_check;
+use crate::setup::configs::{BROKER, SET, alter, altered};
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, wait_until};

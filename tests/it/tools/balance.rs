@@ -8,9 +8,9 @@ use kavka::protocol::ErrorCode;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::configs::{BROKER, SET, alter, altered};
-use crate::cordons::{described, move_to};
-use crate::mirror_status::Running;
+use crate::log_store::cordons::{described, move_to};
+use crate::mirror::status::Running;
+use crate::setup::configs::{BROKER, SET, alter, altered};
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, kavka_command, wait_until};

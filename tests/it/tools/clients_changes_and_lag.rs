@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use kavka::record::{BatchBuilder, BatchOptions};
 use serde_json::{Value, json};
 
-use crate::mirror_status::console_page;
+use crate::mirror::status::console_page;
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::mirror::MirrorFile;

@@ -1,4 +1,4 @@
-//! The bounds of the table. `tests/it/client_table.rs` has real connections.
+//! The bounds of the table. `tests/it/monitoring/client_table.rs` has real connections.
 
 use std::sync::atomic::Ordering;
 

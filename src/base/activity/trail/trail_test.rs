@@ -1,4 +1,4 @@
-//! The parts of the trail that need hours or floods. `tests/it/audit_trail.rs` has real requests.
+//! The parts of the trail that need hours or floods. `tests/it/security/audit_trail.rs` has real requests.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Tests which reports of a backup are findings. `tests/it/backup_status.rs` has real nodes, and restores.
+//! Tests which reports of a backup are findings. `tests/it/backup/status.rs` has real nodes, and restores.
 
 use super::*;
 use crate::diagnosis::{Circumstances, PATIENCE_MS, of};

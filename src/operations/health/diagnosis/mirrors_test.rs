@@ -1,4 +1,4 @@
-//! Tests which states of a mirror are findings. `tests/it/mirror_status.rs` has real nodes.
+//! Tests which states of a mirror are findings. `tests/it/mirror/status.rs` has real nodes.
 
 use super::*;
 use crate::diagnosis::{Circumstances, PATIENCE_MS, of};

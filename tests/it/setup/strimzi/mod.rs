@@ -8,11 +8,11 @@ use std::os::unix::fs::OpenOptionsExt;
 use kavka::protocol::messages::DescribeConfigsRequest;
 use kavka::protocol::messages::describe_configs_request::DescribeConfigsResource;
 
-use crate::configs::{BROKER, DELETE, SET, alter, altered};
+use crate::security::tls::Authority;
+use crate::setup::configs::{BROKER, DELETE, SET, alter, altered};
 use crate::support::client::Client;
 use crate::support::node::wait_until;
 use crate::support::topic;
-use crate::tls::Authority;
 use pod::Pod;
 
 const DEFAULT_SOURCE: i8 = 5;

@@ -14,10 +14,10 @@ use kavka::security::tls::crypto_provider;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ClientConnection, ServerConfig, ServerConnection, StreamOwned};
 
+use crate::security::tls::{Authority, Identity};
 use crate::support::client::Client;
 use crate::support::node::{kavka_command, wait_until};
 use crate::support::ports::Port;
-use crate::tls::{Authority, Identity};
 
 pub struct Pod {
     pub cluster_ca: Authority,

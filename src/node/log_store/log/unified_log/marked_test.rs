@@ -1,4 +1,4 @@
-//! Copy appends on a simulated disk. `tests/it/copy_append.rs` has those of a whole cluster.
+//! Copy appends on a simulated disk. `tests/it/mirror/copy_append.rs` has those of a whole cluster.
 
 use std::io;
 use std::sync::Arc;

@@ -1,0 +1,4 @@
+//! The controllers, and what brokers ask of them.
+
+mod founding;
+mod roles;

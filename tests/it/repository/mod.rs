@@ -1,0 +1,4 @@
+//! Checks of the source and of the manual, which start no node.
+
+mod manual;
+mod tidy;

@@ -1,0 +1,9 @@
+//! The commands that operate a cluster.
+
+mod balance;
+mod clients_changes_and_lag;
+mod delays;
+mod exit_codes;
+mod input;
+mod round_trips;
+mod scope;
