@@ -24,7 +24,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version-file: compat-tests/franz-go/go.mod
+          go-version-file: compat-tests/clients/franz-go/go.mod
           cache: false
       - uses: mamba-org/setup-micromamba@v2
       - run: .github/prepare-runner

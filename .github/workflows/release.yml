@@ -22,7 +22,7 @@ jobs:
       - run: scripts/publish check "$GITHUB_REF_NAME"
       - uses: actions/setup-go@v6
         with:
-          go-version-file: compat-tests/franz-go/go.mod
+          go-version-file: compat-tests/clients/franz-go/go.mod
           cache: false
       - uses: mamba-org/setup-micromamba@v2
       - run: .github/prepare-runner

@@ -33,7 +33,7 @@ SETUP_SECONDS_MAX = 300
 
 def install(match: str) -> None:
     if re.search(match, OLD_PROMOTION) and not servers.maven_libs(
-        f"old-kafka-{OLD_VERSION}", "mirror/old-kafka", OLD_VERSION
+        f"old-kafka-{OLD_VERSION}", "operations/mirror/old-kafka", OLD_VERSION
     ):
         raise RuntimeError(f"Kafka {OLD_VERSION} needs java and mvn, which are not installed")
 

@@ -54,7 +54,7 @@ MIRROR_MAKER_SETTINGS = {
 
 def install() -> Path:
     version = MIRROR_MAKER_VERSION
-    if libs := servers.maven_libs(f"mirror-maker-{version}", "mirror/mirror-maker", version):
+    if libs := servers.maven_libs(f"mirror-maker-{version}", "operations/mirror/mirror-maker", version):
         return Path(libs)
     raise RuntimeError("MirrorMaker 2 needs java and mvn, which are not installed")
 

@@ -12,7 +12,7 @@ import servers
 
 def libs(version: str = servers.APACHE_VERSION) -> Path:
     """The folder with the jars of a release of Apache Kafka."""
-    folder = servers.maven_libs(f"apache-{version}", "apache", version)
+    folder = servers.maven_libs(f"apache-{version}", "lib/apache-kafka", version)
     if folder is None:
         raise RuntimeError("Apache Kafka needs java and mvn, which are not installed")
     return Path(folder)
@@ -43,7 +43,7 @@ def command(
         "java",
         *(quick_flags(version) if flags is None else flags),
         "-Djava.awt.headless=true",
-        f"-Dlog4j2.configurationFile={servers.ROOT / 'compat-tests' / 'apache' / 'log4j2.xml'}",
+        f"-Dlog4j2.configurationFile={servers.LOG4J_CONFIG}",
         f"-Dcompat.log.level={log_level}",
         *("-cp", class_path, main),
         *map(str, arguments),

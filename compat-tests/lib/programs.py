@@ -37,23 +37,23 @@ def build_go(module: Path, name: str) -> Path:
 
 
 def kafkajs_command(script: Path) -> list[object]:
-    return node_command("kafkajs", script)
+    return node_command(COMPAT / "clients" / "kafkajs", script)
 
 
-def node_command(family: str, script: Path) -> list[object]:
+def node_command(family: Path, script: Path) -> list[object]:
     """The command that runs a script with the packages of a family's package.json."""
-    directory = CACHE / family
+    directory = CACHE / family.name
     directory.mkdir(exist_ok=True)
     # Another family may be installing into the same folder.
     install = 'cp "$0" . && npm install --silent --no-audit --no-fund --no-package-lock'
-    command = ["flock", ".", "sh", "-c", install, str(COMPAT / family / "package.json")]
+    command = ["flock", ".", "sh", "-c", install, str(family / "package.json")]
     subprocess.run(command, cwd=directory, check=True)
     return ["env", f"NODE_PATH={directory / 'node_modules'}", "node", script]
 
 
-def released_binary(commit: str, variable: str) -> Path:
-    """The program that the variable names, or else a build of the commit."""
-    if given := os.environ.get(variable):
+def released_binary(commit: str) -> Path:
+    """The program that KAVKA_RELEASED_BIN names, or else a build of the commit."""
+    if given := os.environ.get("KAVKA_RELEASED_BIN"):
         return Path(given)
     binary = CACHE / f"kavka-{commit}"
     if not binary.exists():

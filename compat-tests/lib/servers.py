@@ -17,6 +17,7 @@ import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 CACHE = pathlib.Path(os.environ.get("KAVKA_COMPAT_CACHE", ROOT / "compat-tests" / ".cache"))
+LOG4J_CONFIG = ROOT / "compat-tests/lib/apache-kafka/log4j2.xml"
 # These suit a JVM that lives for seconds. Benchmarks must not use them.
 QUICK_START = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xlog:disable")
 QUICK_JAVAC = ("javac", *(f"-J{flag}" for flag in QUICK_START), "-proc:none")
@@ -97,7 +98,7 @@ def maven_libs(name, folder, version=APACHE_VERSION):
 
 def apache_libs():
     """The folder with the jars of Apache Kafka."""
-    return maven_libs(f"apache-{APACHE_VERSION}", "apache")
+    return maven_libs(f"apache-{APACHE_VERSION}", "lib/apache-kafka")
 
 
 def class_archive(libs):
@@ -116,7 +117,7 @@ def java_command(main_class, *arguments, heap="512m", libs=None, log_level="erro
     libs = libs or apache_libs()
     jvm_flags = quick_flags(libs) if jvm_flags is None else jvm_flags
     return ["java", f"-Xmx{heap}", "-Djava.awt.headless=true",
-            f"-Dlog4j2.configurationFile={ROOT / 'compat-tests' / 'apache' / 'log4j2.xml'}",
+            f"-Dlog4j2.configurationFile={LOG4J_CONFIG}",
             f"-Dcompat.log.level={log_level}", *jvm_flags,
             "-cp", f"{libs}/*", main_class, *map(str, arguments)]
 

@@ -12,13 +12,13 @@ from pathlib import Path
 import servers
 
 PACKAGE = "io.aiven.kafka.tieredstorage"
-SHIM = servers.ROOT / "compat-tests" / "tiered" / "plugin" / "ByteBufferInputStream.java"
+SHIM = servers.ROOT / "compat-tests/storage/tiered-storage/plugin/ByteBufferInputStream.java"
 
 
 @functools.cache
 def class_path() -> str:
     """Fetches the jars and compiles the shim, if the cache lacks them."""
-    jars = servers.maven_libs("tiering-plugin-1.0.0", "tiered/plugin")
+    jars = servers.maven_libs("tiering-plugin-1.0.0", "storage/tiered-storage/plugin")
     if jars is None:
         raise RuntimeError("the plug-in needs java and mvn, which are not installed")
     classes = Path(jars).resolve() / f"shim-{hashlib.sha256(SHIM.read_bytes()).hexdigest()[:12]}"

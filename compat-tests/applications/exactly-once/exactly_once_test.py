@@ -137,8 +137,7 @@ def python_agent():
 def java_agent(work):
     libs = f"{servers.apache_libs()}/*"
     subprocess.run([*servers.QUICK_JAVAC, "-nowarn", "-cp", libs, "-d", work, HERE / "agents" / "Copier.java"], check=True)
-    config = servers.ROOT / "compat-tests" / "apache" / "log4j2.xml"
-    return ["java", "-Xmx128m", *SMALL_JVM, f"-Dlog4j2.configurationFile={config}", "-Dcompat.log.level=error", "-cp", f"{work}:{libs}", "Copier"]
+    return ["java", "-Xmx128m", *SMALL_JVM, f"-Dlog4j2.configurationFile={servers.LOG4J_CONFIG}", "-Dcompat.log.level=error", "-cp", f"{work}:{libs}", "Copier"]
 
 
 def go_agent():

@@ -31,7 +31,7 @@ def go_program(name):
 
 
 def java_program(version):
-    libs = servers.maven_libs(f"groups-java-{version}", "groups", version)
+    libs = servers.maven_libs(f"groups-java-{version}", "applications/groups-of-mixed-clients", version)
     classes = CACHE / f"groups-java-{version}" / "classes"
     classes.mkdir(exist_ok=True)
     subprocess.run([*servers.QUICK_JAVAC, "-nowarn", "--release", "11", "-cp", f"{libs}/*", "-d", classes, AGENTS / "Agent.java"], check=True)

@@ -199,7 +199,7 @@ def with_connectors(directory, libs):
 
 def main():
     directory = pathlib.Path(tempfile.mkdtemp(prefix="kavka-compat-connect-"))
-    libs = servers.maven_libs(f"connect-{servers.APACHE_VERSION}", "connect")
+    libs = servers.maven_libs(f"connect-{servers.APACHE_VERSION}", "applications/kafka-connect")
     run = Run(directory, with_connectors(directory, libs))
     try:
         check(CLIENT, "workers-start", run.workers_start)

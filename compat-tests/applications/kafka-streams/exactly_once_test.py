@@ -116,10 +116,9 @@ def is_stable(cluster, processes):
 
 
 def run(work, rng):
-    libs = servers.maven_libs(f"streams-{servers.APACHE_VERSION}", "streams")
+    libs = servers.maven_libs(f"streams-{servers.APACHE_VERSION}", "applications/kafka-streams")
     subprocess.run([*servers.QUICK_JAVAC, "-nowarn", "-cp", f"{libs}/*", "-d", work, HERE / "CountWords.java"], check=True)
-    config = servers.ROOT / "compat-tests" / "apache" / "log4j2.xml"
-    command = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", f"-Dlog4j2.configurationFile={config}", "-Dcompat.log.level=error",
+    command = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", f"-Dlog4j2.configurationFile={servers.LOG4J_CONFIG}", "-Dcompat.log.level=error",
                "-cp", f"{work}:{libs}/*", "CountWords"]
     cluster = uniform_cluster(KINDS.get(KIND, KINDS["kavka"]), BROKERS, PROPERTIES, work)
     cluster.format()

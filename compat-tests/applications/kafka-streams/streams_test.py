@@ -7,7 +7,7 @@ import servers
 
 
 def main():
-    libs = servers.maven_libs(f"streams-{servers.APACHE_VERSION}", "streams")
+    libs = servers.maven_libs(f"streams-{servers.APACHE_VERSION}", "applications/kafka-streams")
     with tempfile.TemporaryDirectory(prefix="kavka-compat-streams-") as work:
         return subprocess.run(servers.java_command("WordCount.java", work, libs=libs), timeout=600).returncode
 

@@ -14,4 +14,4 @@ require (
 	github.com/twmb/franz-go/pkg/kmsg v1.15.1 // indirect
 )
 
-replace kavka.compat/results => ../lib/goresults
+replace kavka.compat/results => ../../lib/goresults

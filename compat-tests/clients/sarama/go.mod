@@ -24,4 +24,4 @@ require (
 	golang.org/x/sys v0.48.0 // indirect
 )
 
-replace kavka.compat/results => ../lib/goresults
+replace kavka.compat/results => ../../lib/goresults

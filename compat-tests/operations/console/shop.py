@@ -36,7 +36,7 @@ from results import unique
 from secured import password_of
 
 Json = dict[str, Any]
-SCHEMAS = servers.ROOT / "compat-tests/schema-registry/schemas"
+SCHEMAS = servers.ROOT / "compat-tests/schemas/registry-clients/schemas"
 # Order number n was placed n hours after 2025-01-31 00:00 UTC.
 MIDNIGHT_MS, HOUR_MS = 1_738_281_600_000, 3_600_000
 CUSTOMERS = ["Ada", "Adam", "Grace", HOSTILE, "=1+1", "Linus"]

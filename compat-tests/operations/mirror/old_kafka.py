@@ -15,7 +15,7 @@ SCRAM_MODULE = "org.apache.kafka.common.security.scram.ScramLoginModule required
 
 class OldKafka:
     def __init__(self, version: str, directory: Path) -> None:
-        libs = servers.maven_libs(f"old-kafka-{version}", "mirror/old-kafka", version)
+        libs = servers.maven_libs(f"old-kafka-{version}", "operations/mirror/old-kafka", version)
         self._java = ["java", "-Xmx512m", *servers.QUICK_START, "-cp", f"{libs}/*"]
         self.bootstrap, self.scram_bootstrap, self._zookeeper = (
             f"127.0.0.1:{port}" for port in servers.free_ports(3)

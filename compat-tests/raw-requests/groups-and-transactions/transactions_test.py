@@ -13,7 +13,7 @@ import threading
 import time
 import uuid
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "lib"))
 import wire  # noqa: E402
 
 BOOTSTRAP = os.environ.get("BOOTSTRAP", "127.0.0.1:9092")

@@ -86,9 +86,9 @@ def start_clients(stack: ExitStack) -> list[Client]:
     clients = [Client("confluent-py", python, both, every)]
     if not os.environ.get("KAVKA_LONG"):
         return clients
-    node = start_agent(stack, *programs.node_command("schema-registry", HERE / "agent.js"))
+    node = start_agent(stack, *programs.node_command(HERE, HERE / "agent.js"))
     go = start_agent(stack, programs.build_go(HERE / "go", "schema-registry-agent"))
-    jars = servers.maven_libs("schema-registry-jars", "schema-registry")
+    jars = servers.maven_libs("schema-registry-jars", "schemas/registry-clients")
     java = start_agent(stack, "java", *servers.QUICK_START, "-cp", f"{jars}/*", HERE / "Agent.java")
     return clients + [
         Client("confluent-js", node, every, every),

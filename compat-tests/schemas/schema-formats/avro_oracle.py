@@ -104,7 +104,7 @@ class Generator:
 
 
 def ask_java(questions: list[tuple[str, str, str]]) -> list[str]:
-    libs = servers.maven_libs("schema-formats", "schema-formats")
+    libs = servers.maven_libs("schema-formats", "schemas/schema-formats")
     # Flink's jar comes last, so that Avro's own classes win over any copies.
     jars = ":".join(sorted(map(str, libs.glob("*.jar")), key=lambda jar: "flink" in jar))
     command = ["java", *servers.QUICK_START, "-cp", jars, str(Path(__file__).with_name("AvroOracle.java"))]

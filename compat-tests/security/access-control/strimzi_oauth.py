@@ -47,7 +47,7 @@ Record = dict[str, Any]
 @functools.cache
 def with_library() -> Kind:
     """Apache Kafka with those of the library's jars that it does not have itself."""
-    library = servers.maven_libs(LIBRARY, "security/strimzi")
+    library = servers.maven_libs(LIBRARY, "security/access-control/strimzi")
     folder = servers.CACHE / f"apache-{VERSION}"
     folder.mkdir(exist_ok=True)
     jars = [*Path(library).glob("*.jar"), *jvm.libs().glob("*.jar")]

@@ -430,7 +430,7 @@ def main() -> None:
         make(HERE / NEW_RELEASE)
     paths = sorted(HERE.glob(f"{NEW_RELEASE or '*'}/expected.json"))
     assert paths, "no released data was found"
-    # Apache Kafka has no store of its own. The family tiered tests it with Aiven's plug-in.
+    # Apache Kafka has no store of its own. The family tiered-storage tests it with Aiven's plug-in.
     paths = [path for path in paths if AGAINST == "kavka" or not (path.parent / "clean/bucket").exists()]
     for path in paths:
         for name, expected in json.loads(path.read_text()).items():

@@ -46,7 +46,7 @@ def roll(cluster: Cluster, clients: Clients, kind: Kind, name: str) -> None:
 
 
 def there_and_back() -> None:
-    released = Kind(kavka_binary=released_binary(RELEASE, "KAVKA_RELEASED_BIN"))
+    released = Kind(kavka_binary=released_binary(RELEASE))
     history_binary()
     with (
         Cluster([Node(node_id, released) for node_id in (1, 2, 3)], properties=PROPERTIES) as cluster,

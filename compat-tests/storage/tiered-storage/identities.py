@@ -163,11 +163,20 @@ def s3_finds_and_reads_a_profile_as_amazons_library_does() -> None:
     check_login("=of-home/", {"KAVKA_SECOND_HOME": str(home)})
 
 
-def s3_keeps_the_identity_with_which_a76a609_reached_the_bucket() -> None:
+def s3_acts_as_no_other_identity_if_the_profile_fails() -> None:
+    """The profile's earlier keys and the instance's role would both be accepted."""
     repeated = {"AWS_SHARED_CREDENTIALS_FILE": file_with(profile_with("first") + profile_with("revoked"))}
     for variables in (repeated, in_home(profile_with("revoked"))):
-        assert "refuses the keys of the AWS profile" in log_after_tiering(at(Bucket().url()) | variables)
-    assert "cannot use the role_arn" in check_login("=of-instance/", in_home(ROLE_PROFILE))
+        bucket = Bucket()
+        with one_node(S3_URL, at(bucket.url()) | variables) as cluster:
+            check_failed_copies_cost_nothing(cluster, "InvalidAccessKeyId")
+        assert all("=revoked/" in login for login in bucket.logins()), bucket.logins()
+    check_refusal("cannot use the role_arn", in_home(ROLE_PROFILE))
+
+
+def s3_refuses_to_send_the_containers_token_without_tls() -> None:
+    url = {"AWS_CONTAINER_CREDENTIALS_FULL_URI": "http://agent.invalid/v1"}
+    check_refusal("without TLS", url | {"AWS_CONTAINER_AUTHORIZATION_TOKEN": "confidential"})
 
 
 def s3_says_why_it_does_not_get_the_instances_role() -> None:
@@ -271,7 +280,8 @@ TESTS = [
     s3_takes_the_keys_of_a_profile_from_either_file,
     s3_refuses_a_profile_only_if_another_identity_would_stand_in,
     s3_finds_and_reads_a_profile_as_amazons_library_does,
-    s3_keeps_the_identity_with_which_a76a609_reached_the_bucket,
+    s3_acts_as_no_other_identity_if_the_profile_fails,
+    s3_refuses_to_send_the_containers_token_without_tls,
     s3_says_why_it_does_not_get_the_instances_role,
     s3_takes_the_endpoints_for_fips_and_both_address_families,
     azure_takes_the_machine_and_warns_of_what_it_passes_over,

@@ -88,7 +88,7 @@ def metadata_shell(cluster: Cluster, _: Shell) -> Lines:
     copies = cluster.directory / "copy" / folder.name
     copies.mkdir(parents=True)
     snapshot = shutil.copy(snapshots[0], copies)
-    libs = servers.maven_libs(f"shell-{servers.APACHE_VERSION}", "cluster-tools")
+    libs = servers.maven_libs(f"shell-{servers.APACHE_VERSION}", "tools/apache-tools-on-a-cluster")
     for command in (
         "ls /image /image/cluster/brokers /image/cluster/controllers /image/features /image/topics/byName",
         "cat /image/topics/byName/browsed/0 /image/configs/*/* /image/features/*",

@@ -104,7 +104,7 @@ def run(seed: int) -> None:
                 comparison.take(step)
             comparison.compare_all()
         except Exception as error:
-            replay = f"TWIN_SEEDS={seed}..{seed + 1} compat-tests/run --family twin"
+            replay = f"TWIN_SEEDS={seed}..{seed + 1} compat-tests/run --family same-steps-on-both"
             lines = [
                 f"Seed {seed} fails at the last of these steps.",
                 *taken,

@@ -10,7 +10,7 @@ import servers
 from cluster import Cluster
 from history import History
 
-JAVA_LOAD = servers.ROOT / "compat-tests" / "mixed-cluster" / "Load.java"
+JAVA_LOAD = servers.ROOT / "compat-tests/with-apache-kafka/mixed-cluster/Load.java"
 
 
 class Clients:

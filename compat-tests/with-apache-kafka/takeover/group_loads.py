@@ -22,7 +22,7 @@ class StreamsLoad:
     def __init__(self, cluster: Cluster) -> None:
         cluster.create_topic("words", partitions=2)
         cluster.create_topic("counts")
-        libs = servers.maven_libs(f"streams-{servers.APACHE_VERSION}", "streams")
+        libs = servers.maven_libs(f"streams-{servers.APACHE_VERSION}", "applications/kafka-streams")
         source = str(Path(__file__).with_name("StreamsLoad.java"))
         command = servers.java_command(source, cluster.bootstrap, cluster.directory / "streams", libs=libs)
         self._log = cluster.directory / "streams.log"

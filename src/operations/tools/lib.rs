@@ -4,8 +4,9 @@
 //! commands is in `src/operations/shell/`.
 //!
 //! A stock tool prints to stdout what Apache Kafka 4.4's prints. Under the name of Kafka's script it also
-//! exits with that tool's code, because scripts read both. `compat-tests/stock-tools` compares them. As a
-//! command of `kavka` it exits with 1 after any failure. It never deletes more than was named.
+//! exits with that tool's code, because scripts read both. `compat-tests/tools/kavka-tools-match-apache`
+//! compares them. As a command of `kavka` it exits with 1 after any failure. It never deletes more than was
+//! named.
 //!
 //! A tool computes a value and then prints it, unless it reports progress. The order of Java's hash tables
 //! and the names of its exceptions belong where the value is printed. Where that order decides more, such as

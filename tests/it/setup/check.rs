@@ -1,4 +1,5 @@
-//! `kavka check` on files and on running nodes. `compat-tests/takeover` runs it on Apache Kafka.
+//! `kavka check` on files and on running nodes. `compat-tests/with-apache-kafka/takeover` runs it on Apache
+//! Kafka.
 
 use std::fs;
 use std::os::unix::fs::symlink;

@@ -1,4 +1,5 @@
-//! What Apache Kafka does with such properties is compared in `compat-tests/security/stores.py`.
+//! What Apache Kafka does with such properties is compared in
+//! `compat-tests/security/access-control/stores.py`.
 
 use rustls::NamedGroup;
 

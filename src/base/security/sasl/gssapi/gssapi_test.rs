@@ -1,4 +1,4 @@
-//! What can be tested without a KDC. compat-tests/security/kerberos.py has one.
+//! What can be tested without a KDC. compat-tests/security/access-control/kerberos.py has one.
 
 use std::sync::Arc;
 

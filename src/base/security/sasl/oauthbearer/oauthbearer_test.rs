@@ -1,4 +1,5 @@
-//! compat-tests/security/oauth.py compares the verdicts on many more tokens with Apache Kafka's.
+//! compat-tests/security/access-control/oauth.py compares the verdicts on many more tokens with Apache
+//! Kafka's.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! The files that keytool and openssl write are tested in `compat-tests/security/stores.py`.
+//! The files that keytool and openssl write are tested in `compat-tests/security/access-control/stores.py`.
 
 use super::*;
 use crate::tls::test_certificates::{as_authority, issue};

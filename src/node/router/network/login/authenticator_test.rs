@@ -1,4 +1,4 @@
-//! `compat-tests/security/logins.py` compares the responses with those of Apache Kafka.
+//! `compat-tests/security/access-control/logins.py` compares the responses with those of Apache Kafka.
 
 use super::*;
 use kavka_client::encode_request;

@@ -1,4 +1,4 @@
-//! What the real agent makes of whole files is compared in `compat-tests/monitoring`.
+//! What the real agent makes of whole files is compared in `compat-tests/operations/monitoring`.
 
 use std::time::Instant;
 

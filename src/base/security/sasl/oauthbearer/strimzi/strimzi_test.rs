@@ -1,4 +1,5 @@
-//! compat-tests/security/strimzi_oauth.py has recorded the answers of Strimzi's library on Apache Kafka.
+//! compat-tests/security/access-control/strimzi_oauth.py has recorded the answers of Strimzi's library on
+//! Apache Kafka.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -21,7 +22,10 @@ use kavka_config::{KafkaConfig, ListenerSettings};
 use kavka_io::clock::{Clock, SystemClock};
 
 static RECORDED: LazyLock<Value> = LazyLock::new(|| {
-    serde_json::from_str(&read("compat-tests/security/expected/strimzi-oauth.json")).unwrap()
+    serde_json::from_str(&read(
+        "compat-tests/security/access-control/expected/strimzi-oauth.json",
+    ))
+    .unwrap()
 });
 
 fn read(path: &str) -> String {

@@ -1,4 +1,5 @@
-//! The counts of internal topics. `compat-tests/raw` compares the messages with Apache Kafka's.
+//! The counts of internal topics. `compat-tests/raw-requests/groups-and-transactions` compares the messages
+//! with Apache Kafka's.
 
 use super::super::fixture_test::*;
 use super::super::topology::record_value_of;
