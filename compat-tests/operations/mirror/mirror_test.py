@@ -1,4 +1,4 @@
-"""Runs the scenarios of `kavka mirror`. KAVKA_PRE_MIRROR_BIN names a kavka that knows no mirror."""
+"""Runs the scenarios of `kavka mirror`."""
 
 import os
 import re
@@ -7,26 +7,18 @@ from functools import partial
 import moving
 import oldest_source
 import other_brokers
-from cluster import APACHE, KAVKA, Kind, uniform_cluster
+from cluster import APACHE, KAVKA, uniform_cluster
 from old_kafka import OldKafka
-from programs import released_binary
 from results import check, finish
 
 IS_LONG = bool(os.environ.get("KAVKA_LONG"))
-
-
-def kavka_without_mirror() -> Kind:
-    return Kind(kavka_binary=released_binary("0d84acc", "KAVKA_PRE_MIRROR_BIN"))
 
 
 def move_and_reopen() -> None:
     with uniform_cluster(KAVKA, 1) as destination:
         with uniform_cluster(APACHE, 1) as source:
             moving.move(source.bootstrap, destination, source)
-        readers = [APACHE]
-        if IS_LONG or os.environ.get("KAVKA_PRE_MIRROR_BIN"):
-            readers.append(kavka_without_mirror())
-        check("mirror", "other brokers open the copy", partial(other_brokers.reopen, destination, readers))
+        check("mirror", "Apache Kafka opens the copy", partial(other_brokers.reopen, destination))
 
 
 def move_from_zookeeper() -> None:
@@ -42,7 +34,6 @@ LONG_SCENARIOS = {
     "a move from 2.8": move_from_zookeeper,
     "a copy from 2.1": oldest_source.copy,
     "an Apache broker follows and leads": other_brokers.follow_and_lead,
-    "an older kavka is refused": lambda: other_brokers.refuse(kavka_without_mirror()),
 }
 
 if __name__ == "__main__":

@@ -1,13 +1,13 @@
-"""Brokers that know no mirror, Apache Kafka's and an older kavka's, meet what a mirror writes."""
+"""Apache Kafka's brokers, which know no mirror, meet what a mirror writes."""
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Any
 
 import replicas
 import wire
 from application import GROUPS, TOPICS
-from cluster import APACHE, BROKER, KAVKA, PATIENCE_SECONDS, Cluster, Kind, Node, uniform_cluster, wait_for
+from cluster import APACHE, BROKER, KAVKA, PATIENCE_SECONDS, Cluster, Node, uniform_cluster, wait_for
 from mirror_tool import Mirror
 from results import expect
 from witness import EARLIEST, Side, write_segment
@@ -59,7 +59,7 @@ def produce(node: Node, topic: str) -> tuple[int, int]:
     return partition["errorCode"], partition["baseOffset"]
 
 
-def reopen(destination: Cluster, readers: Sequence[Kind]) -> None:
+def reopen(destination: Cluster) -> None:
     """The destination has the promoted topics of a move. At the end, kavka goes on with the copy."""
     copy, promoted = Side(destination.bootstrap), [*TOPICS, "forced"]
     with far_source("marked", "forced") as (source, producer):
@@ -68,22 +68,21 @@ def reopen(destination: Cluster, readers: Sequence[Kind]) -> None:
             copy.expect_copy_of(source, "marked", "forced")
         mirror.call("promote", "--topics", "forced", "--force", says="Aborted the transaction")
         positions = [copy.positions(*it) for it in GROUPS.items()]
-        for kind in readers:
-            before = {topic: copy.contents(topic) for topic in (*promoted, "marked", "_schemas", STATE)}
-            # A clean stop saves the log starts, which a broker otherwise does only once a minute. After
-            # the kill, the reader checks each batch and builds its own indexes.
-            destination.exchange(1, KAVKA)
-            destination.kill()
-            destination.exchange(1, kind)
-            for topic, contents in before.items():
-                copy.expect_contents(topic, contents)
-            expect([copy.positions(*it) for it in GROUPS.items()], positions, f"the positions on {kind}")
-            expect(produce(destination[1], "marked"), (MESSAGE_TOO_LARGE, -1), f"a produce on {kind}")
-            for topic in promoted:
-                end = copy.offsets(topic)[0]
-                expect(produce(destination[1], topic), (0, end), f"a produce to {topic} on {kind}")
-            destination.exchange(1, KAVKA)
-            wait_for("all leaders", lambda: all(min(copy.offsets(it)) >= 0 for it in copy.topics()))
+        before = {topic: copy.contents(topic) for topic in (*promoted, "marked", "_schemas", STATE)}
+        # A clean stop saves the log starts, which a broker otherwise does only once a minute. After
+        # the kill, Apache Kafka checks each batch and builds its own indexes.
+        destination.exchange(1, KAVKA)
+        destination.kill()
+        destination.exchange(1, APACHE)
+        for topic, contents in before.items():
+            copy.expect_contents(topic, contents)
+        expect([copy.positions(*it) for it in GROUPS.items()], positions, "the positions")
+        expect(produce(destination[1], "marked"), (MESSAGE_TOO_LARGE, -1), "a produce")
+        for topic in promoted:
+            end = copy.offsets(topic)[0]
+            expect(produce(destination[1], topic), (0, end), f"a produce to {topic}")
+        destination.exchange(1, KAVKA)
+        wait_for("all leaders", lambda: all(min(copy.offsets(it)) >= 0 for it in copy.topics()))
         commit(source, producer)
         with mirror.copying():
             copy.expect_copy_of(source, "marked")
@@ -127,13 +126,3 @@ def follow_and_lead() -> None:
             mirror.call("verify", says="is equal to the source")
         logs = replicas.read_replicas(destination.brokers, "marked-0", *source.offsets("marked"))
         replicas.expect_equal("marked-0", logs, complete_from=FAR)
-
-
-def refuse(older: Kind) -> None:
-    with uniform_cluster(KAVKA, 1) as source:
-        source.create_topic("orders")
-        for nodes in ([Node(1, older)], [Node(1, KAVKA), Node(2, older, BROKER)]):
-            with Cluster(nodes) as destination:
-                for command in ("check", "run"):
-                    Mirror("early", source.bootstrap, destination).call(command, says="too old", code=1)
-                expect(Side(destination[1].address).topics(), {}, "the destination's topics")

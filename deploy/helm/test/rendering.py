@@ -43,9 +43,8 @@ RELEASED: list[tuple[Values, str]] = [
     ({"config": {"kavka.remote.storage.url": S3["url"], SECRET_KEY: "${env:KEY}"}}, "6a9aa545c6ee37c9"),
     ({"external": NODE_PORTS | {"firstNodePort": 40000}}, "c9d47b28fdbd0685"),
 ]
-# `helm upgrade --reuse-values` from the chart of 0d84acc leaves these out.
-NEWER_KEYS = ["tieredStorage", "serviceAccount", "extraVolumes", "extraVolumeMounts", "openShift", *REGISTRY]
-NEWER_KEYS += ["protectInternalTopics", "networkPolicy"]
+# `helm upgrade --reuse-values` from the chart of 0.2.0 leaves these out.
+NEWER_KEYS = ["protectInternalTopics", "networkPolicy"]
 
 # The values of each option, and texts that they must add to the rendering.
 OPTIONS: list[tuple[Values, list[str]]] = [
