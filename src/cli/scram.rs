@@ -47,7 +47,7 @@ pub(super) fn parse(
 
 /// Reads the file of `--add-scram-file`. An error quotes nothing of it, because any part may be a secret.
 pub(super) fn read(path: &Path) -> Result<Vec<UserScramCredentialRecord>, CliError> {
-    let text = std::fs::read_to_string(path).map_err(|error| CliError::in_file(path, error))?;
+    let text = kavka_config::text::read(path).map_err(|error| CliError::in_file(path, error))?;
     let lines = text.lines().filter(|line| !line.trim().is_empty());
     match lines
         .map(|line| parse(line, kavka_io::random))

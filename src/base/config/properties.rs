@@ -7,15 +7,19 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::ConfigError;
+use super::text::{self, Undecodable};
 
 const MALFORMED_ESCAPE: &str = "Malformed \\uxxxx encoding.";
 
 /// If the file sets a key twice, the later line wins.
 pub fn read(path: &Path) -> Result<BTreeMap<String, String>, ConfigError> {
-    parse_file(
-        path,
-        std::fs::read(path).map_err(|error| unreadable(path, error))?,
-    )
+    let bytes = std::fs::read(path).map_err(|error| unreadable(path, error))?;
+    parse_file(path, &bytes)
+}
+
+/// Java always reads Latin-1. A file that is valid UTF-8 was almost surely meant as UTF-8.
+pub fn decode(bytes: &[u8]) -> Result<String, Undecodable<'_>> {
+    text::decode(bytes).or_else(Undecodable::or_latin1)
 }
 
 fn unreadable(path: &Path, reason: impl ToString) -> ConfigError {
@@ -26,24 +30,11 @@ fn unreadable(path: &Path, reason: impl ToString) -> ConfigError {
 }
 
 /// `bytes` are those of the file at `path`, which errors name.
-#[doc(hidden)]
-pub fn parse_file(path: &Path, mut bytes: Vec<u8>) -> Result<BTreeMap<String, String>, ConfigError> {
-    // In UTF-16, with or without a byte-order mark, every ASCII character has a zero byte.
-    if bytes.iter().take(4).any(|byte| *byte == 0) {
-        return Err(unreadable(
-            path,
-            "the file is binary or saved as UTF-16; save it as UTF-8",
-        ));
+pub fn parse_file(path: &Path, bytes: &[u8]) -> Result<BTreeMap<String, String>, ConfigError> {
+    let text = decode(bytes).map_err(|error| unreadable(path, error))?;
+    if text.chars().take(4).any(|letter| letter == '\0') {
+        return Err(unreadable(path, "the file is binary; save it as UTF-8 text"));
     }
-    let byte_order_mark = "\u{feff}".as_bytes();
-    if bytes.starts_with(byte_order_mark) {
-        bytes.drain(..byte_order_mark.len());
-    }
-    // Java always reads Latin-1. A file that is valid UTF-8 was almost surely meant as UTF-8.
-    let text = match String::from_utf8(bytes) {
-        Ok(text) => text,
-        Err(error) => error.into_bytes().into_iter().map(char::from).collect(),
-    };
     parse(&text).map_err(|(line, message)| ConfigError::Syntax {
         path: path.to_owned(),
         line,

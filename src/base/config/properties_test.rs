@@ -72,14 +72,28 @@ fn formatted_line_parses_back() {
 }
 
 #[test]
-fn byte_order_mark_is_skipped_and_utf16_is_named() {
+fn byte_order_mark_is_skipped_and_utf16_is_read() {
     let file = tempfile::NamedTempFile::new().unwrap();
     for text in ["\u{feff}a=1\r\n", "\u{feff}# comment\na=1", "a=1"] {
         std::fs::write(&file, text).unwrap();
         assert_eq!(read(file.path()).unwrap(), parse("a=1").unwrap());
         for order in [u16::to_le_bytes, u16::to_be_bytes] {
             std::fs::write(&file, text.encode_utf16().flat_map(order).collect::<Vec<u8>>()).unwrap();
-            assert!(read(file.path()).unwrap_err().to_string().contains("UTF-16"));
+            assert_eq!(read(file.path()).unwrap(), parse("a=1").unwrap());
         }
+    }
+}
+
+#[test]
+fn what_is_not_utf8_is_latin1_unless_it_is_binary_or_broken_utf16() {
+    let path = Path::new("client.properties");
+    // Windows-1252 would make the euro sign of 0x80.
+    assert_eq!(parse_file(path, b"a=\xe9\x80").unwrap()["a"], "é\u{80}");
+    for (bytes, cause) in [(&b"\0\0\0\x01"[..], "binary"), (b"\xff\xfea\0=", "not UTF-16LE")] {
+        let error = parse_file(path, bytes).unwrap_err().to_string();
+        assert!(
+            error.contains("client.properties") && error.contains(cause),
+            "{error}"
+        );
     }
 }

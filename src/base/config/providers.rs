@@ -90,7 +90,7 @@ impl Provider {
                 if !path.is_file() {
                     return Ok(None);
                 }
-                match std::fs::read_to_string(&path) {
+                match crate::text::read(&path) {
                     Ok(text) => Ok(Some(text)),
                     Err(error) => Err(ConfigError::File {
                         path,
@@ -213,7 +213,6 @@ impl ConfigProviders {
     }
 
     /// The keys whose values have a variable that names a Secret.
-    #[doc(hidden)]
     pub fn keys_with_secrets(&self, settings: &BTreeMap<String, String>) -> Vec<String> {
         let names_a_secret = |text: &str| {
             self.0.iter().any(|(name, provider)| {
@@ -231,7 +230,6 @@ pub(crate) fn has_variable_of(provider_name: &str, text: &str) -> bool {
 
 /// `look_up` gets the provider's name, the path and the key of each variable. The path is empty if the
 /// variable has none.
-#[doc(hidden)]
 pub fn replace_variables(
     text: &str,
     mut look_up: impl FnMut(&str, &str, &str) -> Result<Option<String>, ConfigError>,
@@ -278,7 +276,6 @@ pub(super) fn warnings(settings: &BTreeMap<String, String>) -> Vec<String> {
 }
 
 /// The names of the providers that `settings` declare.
-#[doc(hidden)]
 pub fn names(settings: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
     let list = settings.get(KEY).map_or("", String::as_str);
     value::split_list(list).into_iter()

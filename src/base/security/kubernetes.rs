@@ -70,7 +70,7 @@ impl ApiServer {
         let port = variable("KUBERNETES_SERVICE_PORT").unwrap_or_else(|| "443".to_owned());
         let account_file = |name: &str, path: Option<String>| {
             let path = path.unwrap_or_else(|| format!("{ACCOUNT_FOLDER}/{name}"));
-            match std::fs::read_to_string(&path) {
+            match kavka_config::text::read(&path) {
                 Ok(text) => Ok(text.trim().to_owned()),
                 Err(source) => Err(SecretError::AccountFile { path, source }),
             }

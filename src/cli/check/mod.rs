@@ -92,7 +92,7 @@ fn run(arguments: CheckArguments) -> Result<(), CliError> {
 
     let mut report = Report::accepting(&arguments.accepted);
     for path in &arguments.request_metrics {
-        let text = std::fs::read_to_string(path).map_err(|error| CliError::in_file(path, error))?;
+        let text = kavka_config::text::read(path).map_err(|error| CliError::in_file(path, error))?;
         requests::check_counted(&path.to_string_lossy(), &text, &mut report);
     }
     check_node(properties, &runtime, &connector, &arguments, &mut report);

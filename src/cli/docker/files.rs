@@ -8,7 +8,7 @@ use rustix::fs::Access;
 
 use super::Settings;
 use crate::CliError;
-use kavka_config::properties;
+use kavka_config::{properties, text};
 
 pub(super) trait Files {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
@@ -25,16 +25,14 @@ pub(super) trait Files {
         self.try_exists(path).unwrap_or(false)
     }
 
-    /// Drops a leading byte order mark.
     fn text(&self, path: &Path) -> Result<String, CliError> {
         let bytes = self.read(path).map_err(|error| CliError::in_file(path, error))?;
-        let text = String::from_utf8_lossy(&bytes);
-        Ok(text.trim_start_matches('\u{feff}').to_owned())
+        Ok(text::decode(&bytes).unwrap_or_else(|error| error.replaced()))
     }
 
     fn properties(&self, path: &Path) -> Result<Settings, CliError> {
         let bytes = self.read(path).map_err(|error| CliError::in_file(path, error))?;
-        Ok(properties::parse_file(path, bytes)?)
+        Ok(properties::parse_file(path, &bytes)?)
     }
 }
 

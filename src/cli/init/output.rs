@@ -92,6 +92,6 @@ fn make<'a>(path: &'a Path, entry: &NewEntry, made: &mut Vec<&'a Path>) -> io::R
 }
 
 pub(super) fn read(path: &Path) -> ToolResult<String> {
-    fs::read_to_string(path)
+    kavka_config::text::read(path)
         .map_err(|error| ToolError::Failed(format!("Cannot read {}: {error}", path.display())))
 }

@@ -17,7 +17,7 @@ use kavka_tools::cluster::feature_levels::parse_release;
 
 /// `folder` has the operator's files.
 pub(super) fn prepare(folder: &Path, config: &KafkaConfig) -> Result<(), CliError> {
-    let read = |name: &str| match std::fs::read_to_string(folder.join(name)) {
+    let read = |name: &str| match kavka_config::text::read(folder.join(name)) {
         Ok(text) if !text.trim().is_empty() => Ok(text.trim().to_owned()),
         Ok(_) => Err(CliError::in_file(&folder.join(name), "the file is empty")),
         Err(error) => Err(CliError::in_file(&folder.join(name), error)),

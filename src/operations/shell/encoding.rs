@@ -1,101 +1,67 @@
-//! Turns the text of files and of stdin into UTF-8, as editors and shells really save it. Pure.
+//! Turns a stream of records into UTF-8 as it arrives. Whole files go through `kavka_config::text`. Pure.
 //!
 //! A byte-order mark at the start is dropped, and UTF-16 is converted. All other bytes pass unchanged, so
 //! the caller decides what to do with those that are not UTF-8.
 
 use std::borrow::Cow;
 
+use encoding_rs::{DecoderResult, Encoding, UTF_8};
+
 /// A byte that UTF-8 never has. It stands for a piece of UTF-16 that is no character.
 const INVALID: u8 = 0xff;
-const MARKS: [(&[u8], Encoding); 3] = [
-    (b"\xef\xbb\xbf", Encoding::Utf8),
-    (b"\xff\xfe", Encoding::Utf16(u16::from_le_bytes)),
-    (b"\xfe\xff", Encoding::Utf16(u16::from_be_bytes)),
-];
+const MARK_BYTES_MAX: usize = 3;
 
-#[derive(Debug, Clone, Copy)]
-enum Encoding {
+/// Only a byte-order mark makes a stream UTF-16, because a zero byte may be data.
+pub enum Decoder {
+    /// The bytes so far may be the beginning of a mark.
+    Undecided(Vec<u8>),
     Utf8,
-    /// The function joins two bytes in their order.
-    Utf16(fn([u8; 2]) -> u16),
+    Utf16(encoding_rs::Decoder),
 }
 
-/// Decodes a stream. Only a byte-order mark makes a stream UTF-16, because a zero byte may be data.
-#[derive(Debug, Default)]
-pub struct Decoder {
-    /// It is `None` while the bytes so far may be the beginning of a mark.
-    encoding: Option<Encoding>,
-    /// The beginning of a mark, or of a character in UTF-16.
-    held: Vec<u8>,
+impl Default for Decoder {
+    fn default() -> Self {
+        Self::Undecided(Vec::new())
+    }
 }
 
 impl Decoder {
     /// Returns the UTF-8 for the next bytes. Empty `bytes` stand for the end of the stream.
     pub fn push<'a>(&mut self, bytes: &'a [u8]) -> Cow<'a, [u8]> {
-        if matches!(self.encoding, Some(Encoding::Utf8)) {
-            return bytes.into();
-        }
-        let is_end = bytes.is_empty();
-        self.held.extend_from_slice(bytes);
-        if self.encoding.is_none() {
-            let may_become_mark = !is_end && MARKS.iter().any(|(mark, _)| mark.starts_with(&self.held));
-            match MARKS.iter().find(|(mark, _)| self.held.starts_with(mark)) {
-                Some((mark, encoding)) => {
-                    self.held.drain(..mark.len());
-                    self.encoding = Some(*encoding);
-                }
-                None if may_become_mark => return Cow::Borrowed(&[]),
-                None => self.encoding = Some(Encoding::Utf8),
-            }
-        }
-        match self.encoding {
-            Some(Encoding::Utf16(unit)) => self.take_utf_16(unit, is_end).into(),
-            _ => std::mem::take(&mut self.held).into(),
-        }
+        self.decode(bytes, bytes.is_empty())
     }
 
-    fn take_utf_16(&mut self, unit: fn([u8; 2]) -> u16, is_end: bool) -> Vec<u8> {
-        let (mut pairs, _) = self.held.as_chunks::<2>();
-        // A high surrogate at the end stays held, because it needs the unit that follows it.
-        if let [earlier @ .., last] = pairs
-            && (0xd800..0xdc00).contains(&unit(*last))
-        {
-            pairs = earlier;
+    fn decode<'a>(&mut self, bytes: &'a [u8], is_end: bool) -> Cow<'a, [u8]> {
+        let start = match self {
+            Self::Utf8 => return bytes.into(),
+            Self::Utf16(decoder) => return convert(decoder, bytes, is_end).into(),
+            Self::Undecided(held) => [&held[..], bytes].concat(),
+        };
+        // No mark has a byte of ASCII, so a short first line does not wait for the next.
+        if !is_end && start.len() < MARK_BYTES_MAX && !start.iter().any(u8::is_ascii) {
+            *self = Self::Undecided(start);
+            return Cow::Borrowed(&[]);
         }
-        let mut text = Vec::with_capacity(pairs.len());
-        for letter in char::decode_utf16(pairs.iter().copied().map(unit)) {
-            match letter {
-                Ok(letter) => text.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes()),
-                Err(_) => text.push(INVALID),
-            }
-        }
-        let used = pairs.len() * 2;
-        self.held.drain(..used);
-        if is_end && !self.held.is_empty() {
-            text.push(INVALID);
-        }
-        text
+        let (encoding, mark_bytes) = Encoding::for_bom(&start).unwrap_or((UTF_8, 0));
+        *self = match encoding == UTF_8 {
+            true => Self::Utf8,
+            false => Self::Utf16(encoding.new_decoder_without_bom_handling()),
+        };
+        self.decode(&start[mark_bytes..], is_end).into_owned().into()
     }
 }
 
-/// Decodes a file, which is known to be text. So UTF-16 also shows without a mark, by the zero byte beside a
-/// first character that is ASCII. If the result would not be UTF-8, the bytes stay as they are.
-pub(super) fn decode_file(bytes: Vec<u8>) -> Vec<u8> {
-    let encoding = match bytes[..] {
-        [1..=0x7f, 0, ..] => Some(Encoding::Utf16(u16::from_le_bytes)),
-        [0, 1..=0x7f, ..] => Some(Encoding::Utf16(u16::from_be_bytes)),
-        _ => None,
-    };
-    let mut decoder = Decoder {
-        encoding,
-        held: Vec::new(),
-    };
-    let mut text = decoder.push(&bytes).into_owned();
-    text.extend_from_slice(&decoder.push(&[]));
-    if str::from_utf8(&text).is_ok() {
-        text
-    } else {
-        bytes
+fn convert(decoder: &mut encoding_rs::Decoder, mut bytes: &[u8], is_end: bool) -> Vec<u8> {
+    let (mut text, mut buffer) = (Vec::new(), [0; 4096]);
+    loop {
+        let (result, read, written) = decoder.decode_to_utf8_without_replacement(bytes, &mut buffer, is_end);
+        text.extend_from_slice(&buffer[..written]);
+        bytes = &bytes[read..];
+        match result {
+            DecoderResult::InputEmpty => return text,
+            DecoderResult::OutputFull => {}
+            DecoderResult::Malformed(..) => text.push(INVALID),
+        }
     }
 }
 
@@ -120,8 +86,6 @@ mod encoding_test {
                 assert_eq!(streamed(&utf_16(marked), read_bytes), text.as_bytes());
                 assert_eq!(streamed(marked.as_bytes(), read_bytes), text.as_bytes());
             }
-            assert_eq!(decode_file(utf_16(marked)), text.as_bytes());
-            assert_eq!(decode_file(utf_16(text)), text.as_bytes());
         }
     }
 
@@ -131,6 +95,5 @@ mod encoding_test {
             assert_eq!(streamed(bytes, 1), bytes);
         }
         assert_eq!(streamed(b"\xff\xfea\0b", 9), b"a\xff");
-        assert_eq!(decode_file(b"a\0b".to_vec()), b"a\0b");
     }
 }

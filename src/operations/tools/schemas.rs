@@ -6,15 +6,19 @@ use std::path::Path;
 use clap::{Arg, Command, ValueHint};
 use serde_json::{Value, json};
 
-use kavka_cluster_client::Properties;
+use kavka_cluster_client::{Properties, REGISTRY_LOGIN, REGISTRY_TOKEN};
 use kavka_config::providers::ConfigProviders;
 use kavka_registry::Level;
-use kavka_registry::client::{RegistryClient, SchemaReference, SchemaText};
+use kavka_registry::client::{RegistryCallError, RegistryClient, SchemaReference, SchemaText};
 use kavka_schema_formats::SchemaType;
 use kavka_shell::flags::{file, switch, value};
 use kavka_shell::java_style::joined;
-use kavka_shell::registry::{DEFAULT_URL, client_of, url_of};
+use kavka_shell::registry::{DEFAULT_URL, url_of};
 use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, files, misuse};
+
+/// Error codes of the registry's API.
+const SUBJECT_SOFTLY_DELETED: u32 = 40404;
+const VERSION_SOFTLY_DELETED: u32 = 40406;
 
 pub const TOOLS: &[Tool] = &[TOOL];
 
@@ -120,7 +124,26 @@ fn registry_of(call: &Call) -> ToolResult<RegistryClient> {
     // Replaces the variables of config providers in the values of all keys.
     let properties = Properties(ConfigProviders::declared_in(&given)?.resolve(&given, |_| true)?);
     let url = url_of(call.flags.text("url")?, &properties);
-    client_of(url.as_deref().unwrap_or(DEFAULT_URL), &properties)
+    RegistryClient::from_properties(url.as_deref().unwrap_or(DEFAULT_URL), &properties).map_err(with_advice)
+}
+
+fn with_advice(error: RegistryCallError) -> ToolError {
+    ToolError::Failed(match &error {
+        // This advice is only for http, because with https the cause is more likely a certificate.
+        RegistryCallError::Unreachable { url, .. } if url.starts_with("http:") => format!(
+            "{error} A node serves one with kavka.schema.registry.listener=localhost:8081, and --url \
+             names another."
+        ),
+        RegistryCallError::Refused { status: 401, .. } => format!(
+            "The schema registry needs a valid login, as {REGISTRY_LOGIN}=USER:PASSWORD in the file \
+             of --command-config, or a {REGISTRY_TOKEN} there. It says: {error}"
+        ),
+        RegistryCallError::Refused {
+            code: SUBJECT_SOFTLY_DELETED | VERSION_SOFTLY_DELETED,
+            ..
+        } => format!("{error} The flag for that is --permanent."),
+        _ => error.to_string(),
+    })
 }
 
 fn print(call: &Call, document: &Value, text: &str) {
@@ -131,7 +154,7 @@ fn print(call: &Call, document: &Value, text: &str) {
 }
 
 async fn list(call: &Call, registry: &RegistryClient) -> ToolResult {
-    let subjects = registry.subjects().await?;
+    let subjects = registry.subjects().await.map_err(with_advice)?;
     let lines = String::from_iter(subjects.iter().flat_map(|subject| [subject.as_str(), "\n"]));
     print(call, &json!({ "subjects": subjects }), &lines);
     Ok(())
@@ -140,13 +163,16 @@ async fn list(call: &Call, registry: &RegistryClient) -> ToolResult {
 /// Only the schema goes to stdout, so that it can be saved and registered again.
 async fn show(call: &Call, registry: &RegistryClient) -> ToolResult {
     let (subject_and_version, id, schema) = match call.flags.number::<u32>("id")? {
-        Some(id) => (None, id, registry.schema_with_id(id).await?),
+        Some(id) => (None, id, registry.schema_with_id(id).await.map_err(with_advice)?),
         None => {
             let number = match call.flags.text("version")? {
                 Some("latest") => None,
                 _ => call.flags.number::<u32>("version")?,
             };
-            let found = registry.version(call.flags.required("subject")?, number).await?;
+            let found = registry
+                .version(call.flags.required("subject")?, number)
+                .await
+                .map_err(with_advice)?;
             (Some((found.subject, found.version)), found.id, found.schema)
         }
     };
@@ -200,7 +226,7 @@ fn offered_schema(call: &Call) -> ToolResult<SchemaText> {
         .texts("reference")
         .iter()
         .map(|text| SchemaReference::parse(text));
-    let references = references.collect::<Result<Vec<_>, _>>()?;
+    let references = references.collect::<Result<Vec<_>, _>>().map_err(with_advice)?;
     let text = match path {
         "-" => files::read_stdin()?,
         _ => files::read_text(path)?,
@@ -208,7 +234,7 @@ fn offered_schema(call: &Call) -> ToolResult<SchemaText> {
     // Files of all sorts end in .json. An envelope that names no type has Avro.
     let is_guess = kind == SchemaType::Json && call.flags.text("type")?.is_none();
     let inner_kind = if is_guess { SchemaType::Avro } else { kind };
-    if let Some(inner) = SchemaText::from_envelope(inner_kind, &text, &references)? {
+    if let Some(inner) = SchemaText::from_envelope(inner_kind, &text, &references).map_err(with_advice)? {
         call.out.note(&format!(
             "The input is an envelope, so the {} schema inside it is used.",
             inner.type_name()
@@ -224,7 +250,7 @@ fn offered_schema(call: &Call) -> ToolResult<SchemaText> {
 }
 
 fn can_only_be_avro(text: &str) -> bool {
-    let tree: Value = serde_json::from_str(text.trim_start_matches('\u{feff}')).unwrap_or_default();
+    let tree: Value = serde_json::from_str(text).unwrap_or_default();
     let is_named = matches!(tree["type"].as_str(), Some("record" | "error" | "enum" | "fixed"));
     is_named || tree.is_array() || tree.is_string()
 }
@@ -233,7 +259,8 @@ async fn register(call: &Call, registry: &RegistryClient) -> ToolResult {
     let (subject, schema) = (call.flags.required("subject")?, offered_schema(call)?);
     let id = registry
         .register(subject, &schema, call.flags.has("normalize"))
-        .await?;
+        .await
+        .map_err(with_advice)?;
     print(
         call,
         &json!({ "id": id }),
@@ -246,7 +273,8 @@ async fn check(call: &Call, registry: &RegistryClient) -> ToolResult {
     let (subject, schema) = (call.flags.required("subject")?, offered_schema(call)?);
     let verdict = registry
         .check(subject, &schema, call.flags.has("normalize"))
-        .await?;
+        .await
+        .map_err(with_advice)?;
     // A mistyped subject would otherwise pass in silence.
     let versions = registry.versions(subject).await;
     if versions.is_err_and(|error| error.is_missing_subject()) {
@@ -282,7 +310,8 @@ async fn delete(call: &Call, registry: &RegistryClient) -> ToolResult {
     let (subject, is_permanent) = (call.flags.required("subject")?, call.flags.has("permanent"));
     let versions = registry
         .delete(subject, call.flags.number("version")?, is_permanent)
-        .await?;
+        .await
+        .map_err(with_advice)?;
     let manner = if is_permanent { "for good" } else { "softly" };
     let noun = if versions.len() == 1 {
         "version"
@@ -306,10 +335,10 @@ async fn level(call: &Call, registry: &RegistryClient) -> ToolResult {
     };
     let (verb, level) = match wanted.map(str::to_ascii_uppercase) {
         Some(wanted) => {
-            registry.set_level(subject, &wanted).await?;
+            registry.set_level(subject, &wanted).await.map_err(with_advice)?;
             ("is now", wanted)
         }
-        None => ("is", registry.level(subject).await?),
+        None => ("is", registry.level(subject).await.map_err(with_advice)?),
     };
     let looks_like_level =
         subject.is_some_and(|word| Level::NAMES.contains(&word.to_ascii_uppercase().as_str()));

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use kavka::record::{BatchBuilder, BatchOptions};
+use kavka_record::{BatchBuilder, BatchOptions};
 use serde_json::{Value, json};
 
 use crate::support::client::Client;
@@ -68,6 +68,40 @@ fn producer_reads_text_as_windows_saves_it_and_leaves_other_bytes_alone() {
     }
     let records = topic::read_all(node.address(), "lines", 0);
     assert_eq!(Vec::from_iter(records.iter().map(topic::value_of)), expected);
+}
+
+#[test]
+fn a_file_works_in_all_commands_or_in_none() {
+    let node = Node::start(&[]);
+    let path = node.properties_path().with_file_name("client.properties");
+    let check = format!("check {} --wait-in-sync 60", node.properties_path().display());
+    let utf_16 = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    let text = "# Zoë\r\nsecurity.protocol=PLAINTEXT\r\n";
+    for (content, complaint) in [
+        (format!("\u{feff}{text}").into_bytes(), None),
+        (utf_16(&format!("\u{feff}{text}")), None),
+        (utf_16(text), None),
+        (b"# Zo\xeb\nsecurity.protocol=PLAINTEXT\n".to_vec(), None),
+        (
+            utf_16("\u{feff}security.protocol=PIGEON"),
+            Some("security.protocol"),
+        ),
+        (
+            b"\xff\xfe#\0\n\0a".to_vec(),
+            Some("client.properties: line 2 is not UTF-16LE"),
+        ),
+    ] {
+        std::fs::write(&path, &content).unwrap();
+        for command in ["topics --list", "health --ready", check.as_str()] {
+            let line = format!("{command} --command-config {}", path.display());
+            let printed = tool::run(node.address(), &line);
+            let is_as_expected = match complaint {
+                None => printed.code == 0,
+                Some(words) => printed.code != 0 && printed.stderr.contains(words),
+            };
+            assert!(is_as_expected, "{command} with {content:?}: {printed:?}");
+        }
+    }
 }
 
 #[test]

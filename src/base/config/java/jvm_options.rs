@@ -134,7 +134,10 @@ fn path_of_location(
     };
     let is_local = host.is_empty() || host.eq_ignore_ascii_case("localhost");
     match scheme.eq_ignore_ascii_case("file") && is_local {
-        true => Ok(decode_percent_signs(path).into()),
+        true => Ok(percent_encoding::percent_decode_str(path)
+            .decode_utf8_lossy()
+            .into_owned()
+            .into()),
         false => Err("names a URL that kavka cannot read; name a local file"),
     }
 }
@@ -147,25 +150,6 @@ fn split_url(location: &str) -> Option<(&str, &str)> {
         .any(|known| scheme.eq_ignore_ascii_case(known));
     let has_host = rest.starts_with("//") && !scheme.contains('/');
     (is_known || has_host).then_some((scheme, rest))
-}
-
-/// A `%` without two hexadecimal digits stays as it is.
-fn decode_percent_signs(text: &str) -> String {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
-    for part in parts {
-        let encoded = part
-            .get(..2)
-            .and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        if let Some(byte) = encoded {
-            bytes.push(byte);
-            bytes.extend(part.bytes().skip(2));
-        } else {
-            bytes.push(b'%');
-            bytes.extend(part.bytes());
-        }
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 fn built_in_property(name: &str) -> Option<String> {
@@ -372,9 +356,7 @@ pub fn read_file(path: &Path) -> std::io::Result<String> {
         ));
     }
     let bytes = std::fs::read(path)?;
-    Ok(String::from_utf8_lossy(&bytes)
-        .trim_start_matches('\u{feff}')
-        .to_owned())
+    Ok(crate::text::decode(&bytes).unwrap_or_else(|error| error.replaced()))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use super::environment::{
     CONTAINER_TOKEN_FILE, CREDENTIAL_PROPERTIES, CREDENTIAL_VARIABLES, Environment, FULL_URI, RELATIVE_URI,
     is_switched_on, setting, token_endpoint,
 };
-use super::profile::{CredentialsFile, Profile};
+use super::profile::Profile;
 use super::signature::Call;
 use crate::https_client;
 use kavka_config::ConfigError;
@@ -112,9 +112,16 @@ pub(crate) fn of_profile(profile: &Profile) -> Found {
         .ok_or_else(|| CredentialsError::EmptyProfile(profile.name.clone()))
 }
 
+fn read_token(path: &str) -> Result<String, ConfigError> {
+    kavka_config::text::read(path).map_err(|error| ConfigError::File {
+        path: path.into(),
+        reason: error.to_string(),
+    })
+}
+
 fn of_web_identity(environment: &dyn Environment, file: &str, role: &str, region: &str) -> Found {
     let session = setting(environment, "aws.roleSessionName", "AWS_ROLE_SESSION_NAME");
-    let token = CredentialsFile::read(file.as_ref())?.text;
+    let token = read_token(file)?;
     let form = form_urlencoded::Serializer::new(String::new())
         .extend_pairs([
             ("Action", "AssumeRoleWithWebIdentity"),
@@ -189,7 +196,7 @@ fn of_container(environment: &dyn Environment, url: &str) -> Found {
     }
     let mut request = Request::get(url);
     if let Some(file) = environment.variable(CONTAINER_TOKEN_FILE) {
-        request = request.header("Authorization", CredentialsFile::read(file.as_ref())?.text.trim());
+        request = request.header("Authorization", read_token(file)?.trim());
     } else if let Some(token) = environment.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN") {
         request = request.header("Authorization", token.trim());
     }

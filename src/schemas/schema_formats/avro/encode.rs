@@ -356,13 +356,9 @@ fn read_latin1(text: &str) -> Option<Vec<u8>> {
 }
 
 fn read_uuid(text: &str) -> Option<Vec<u8>> {
-    // `from_str_radix` would accept a plus sign.
-    let has_form = text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && !text.starts_with('+');
-    if !has_form {
-        return None;
-    }
-    let number = u128::from_str_radix(&text.replace('-', ""), 16).ok()?;
-    Some(number.to_be_bytes().to_vec())
+    // The library also takes forms without hyphens or with braces, which have other lengths.
+    let uuid = uuid::Uuid::try_parse(text).ok()?;
+    (text.len() == uuid::fmt::Hyphenated::LENGTH).then(|| uuid.as_bytes().to_vec())
 }
 
 /// Turns `P1M2DT3.004S` into three little-endian numbers: months, days and milliseconds.

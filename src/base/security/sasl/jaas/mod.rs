@@ -89,14 +89,12 @@ fn load(
         path: path.into(),
         reason: error.to_string(),
     })?;
-    let mut entries =
-        parse_file(&String::from_utf8_lossy(&bytes), &system_property).map_err(|(line, error)| {
-            ConfigError::Syntax {
-                path: path.into(),
-                line,
-                message: error.to_string(),
-            }
-        })?;
+    let text = kavka_config::text::decode(&bytes).unwrap_or_else(|error| error.replaced());
+    let mut entries = parse_file(&text, &system_property).map_err(|(line, error)| ConfigError::Syntax {
+        path: path.into(),
+        line,
+        message: error.to_string(),
+    })?;
     let modules = entry_names.iter().find_map(|name| entries.remove(*name));
     refuse_foreign_modules(path, modules.ok_or_else(|| missing(path))?, known)
 }

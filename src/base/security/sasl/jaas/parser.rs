@@ -50,8 +50,8 @@ pub fn parse_line(text: &str) -> Result<LoginModule, JaasError> {
 
 /// Returns the login modules by the name of their entry. An error comes with its line number.
 pub fn parse_file(text: &str, properties: SystemProperties<'_>) -> Result<JaasEntries, (usize, JaasError)> {
-    let (is_file, byte_order_mark) = (true, '\u{feff}');
-    let mut tokens = JaasTokenizer::new(text.trim_start_matches(byte_order_mark), is_file);
+    let is_file = true;
+    let mut tokens = JaasTokenizer::new(text, is_file);
     entries(&mut tokens, properties).map_err(|error| (tokens.line, error))
 }
 

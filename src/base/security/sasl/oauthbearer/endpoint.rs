@@ -162,13 +162,14 @@ pub fn read_file(path: &Path) -> Result<String, ProviderError> {
 }
 
 fn read_bounded(source: impl Read) -> io::Result<String> {
-    let text = io::read_to_string(source.take(DOCUMENT_BYTES_MAX + 1))?;
-    if text.len() as u64 > DOCUMENT_BYTES_MAX {
+    let mut bytes = Vec::new();
+    source.take(DOCUMENT_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > DOCUMENT_BYTES_MAX {
         return Err(io::Error::other(format!(
             "it is longer than {DOCUMENT_BYTES_MAX} bytes"
         )));
     }
-    Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
+    Ok(kavka_config::text::decode(&bytes)?.trim().to_owned())
 }
 
 /// Returns the path that `key` names, after a check that the file is allowed and can be read.

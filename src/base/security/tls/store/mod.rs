@@ -9,7 +9,6 @@ mod server_check;
 mod settings;
 
 pub use pem::pem_private_key;
-#[doc(hidden)]
 pub use server_check::check_server;
 pub(super) use settings::{FileStamps, StoreSettings, Stores};
 
@@ -69,7 +68,7 @@ pub struct StoreAccess {
 
 /// Like Java, it tells JKS from PKCS12 by the content, whichever of the two types is configured.
 pub fn parse(bytes: &[u8], access: &StoreAccess) -> Result<Vec<StoreEntry>, StoreError> {
-    let text = String::from_utf8_lossy(bytes);
+    let text = kavka_config::text::decode(bytes).unwrap_or_else(|error| error.replaced());
     let entries = match access.is_pem {
         true => pem::parse(&text, access)?,
         false if bytes.starts_with(&jks::MAGIC) => jks::parse(bytes, access)?,

@@ -14,7 +14,8 @@ use rsa::pkcs8::{DecodePrivateKey, DecodePublicKey};
 use rsa::rand_core::{TryCryptoRng, TryRng};
 use sha3::Sha3_512;
 
-use crate::store::{StoreError, StoreResult, damaged};
+use crate::store::damaged;
+use kavka_buckets::{StoreError, StoreResult};
 use kavka_config::ConfigError;
 use kavka_config::store_settings::KeyPairFiles;
 
@@ -82,7 +83,7 @@ fn read_pem<T>(path: &Path, kind: &str, parse: impl Fn(&[u8]) -> Option<T>) -> R
         path: path.to_owned(),
         reason,
     };
-    let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
+    let text = kavka_config::text::read(path).map_err(|error| failed(error.to_string()))?;
     let lines = text
         .lines()
         .map(str::trim)
