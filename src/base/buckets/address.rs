@@ -13,7 +13,6 @@
 //! - Before the choice, a 404 may be that of a gateway which does not know the host. It means that an object
 //!   is missing only if it has S3's code for that.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -22,7 +21,7 @@ use object_store::{Error, GetOptions, GetResult, ObjectStore, ObjectStoreExt, Pu
 use tokio::time::timeout;
 
 use super::routes::AnswerCopy;
-use kavka_telemetry::{info, warn};
+use kavka_telemetry::info;
 
 /// The requests that try out a style must not use up the time of the whole call.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,26 +38,13 @@ const STATUSES_OF_ANY_STYLE: [u16; 3] = [407, 408, 429];
 
 type Store = Arc<dyn ObjectStore>;
 
-pub(super) struct Address {
-    style: Style,
-    /// The same bucket with other credentials, for the requests whose login the store refuses.
-    fallback: Option<Style>,
-    prefers_fallback: AtomicBool,
-}
-
-/// Which of an address's credentials a request was sent with.
-#[derive(Clone, Copy)]
-pub(super) struct Identity {
-    is_fallback: bool,
-}
-
-enum Style {
+pub(super) enum Address {
     Fixed(Store),
     /// The settings leave the style open, so the first requests choose it.
     Open(OpenAddress),
 }
 
-struct OpenAddress {
+pub(super) struct OpenAddress {
     bucket: String,
     by_path: Store,
     by_host: Store,
@@ -66,30 +52,13 @@ struct OpenAddress {
 }
 
 impl Address {
-    fn of(style: Style) -> Self {
-        Self {
-            style,
-            fallback: None,
-            prefers_fallback: AtomicBool::new(false),
-        }
-    }
-
-    pub(super) fn fixed(store: Store) -> Self {
-        Self::of(Style::Fixed(store))
-    }
-
     pub(super) fn open(bucket: &str, by_path: Store, by_host: Store) -> Self {
-        Self::of(Style::Open(OpenAddress {
+        Self::Open(OpenAddress {
             bucket: bucket.to_owned(),
             by_path,
             by_host,
             chosen: OnceLock::new(),
-        }))
-    }
-
-    pub(super) fn with_fallback(mut self, other: Self) -> Self {
-        self.fallback = Some(other.style);
-        self
+        })
     }
 
     pub(super) async fn get(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
@@ -105,69 +74,8 @@ impl Address {
             .await
     }
 
-    /// The request may be sent several times: in each style, and with each of the credentials.
+    /// The request may be sent twice, once in each style.
     pub(super) async fn send<T, F>(&self, path: &Path, request: impl Fn(Store) -> F) -> Result<T>
-    where
-        F: Future<Output = Result<T>>,
-    {
-        Ok(self.send_as_any(path, request).await?.0)
-    }
-
-    /// Like [`Self::send`], but also returns the identity that the store has accepted.
-    pub(super) async fn send_as_any<T, F>(
-        &self,
-        path: &Path,
-        request: impl Fn(Store) -> F,
-    ) -> Result<(T, Identity)>
-    where
-        F: Future<Output = Result<T>>,
-    {
-        let identity = |is_fallback| Identity { is_fallback };
-        let Some(fallback) = &self.fallback else {
-            return Ok((self.style.send(path, &request).await?, identity(false)));
-        };
-        let is_fallback_first = self.prefers_fallback.load(Ordering::Relaxed);
-        let (first, second) = match is_fallback_first {
-            true => (fallback, &self.style),
-            false => (&self.style, fallback),
-        };
-        let error = match first.send(path, &request).await {
-            Err(error) if is_refusal(&error) || is_fallback_first => error,
-            result => return Ok((result?, identity(is_fallback_first))),
-        };
-        let Ok(done) = second.send(path, &request).await else {
-            return Err(error);
-        };
-        self.prefer_fallback(!is_fallback_first);
-        Ok((done, identity(!is_fallback_first)))
-    }
-
-    /// The parts of an upload do not pass through `send`, and may need other permissions than its beginning.
-    pub(super) fn note_failed_upload(&self, begun_as: Identity, error: &Error) {
-        if self.fallback.is_some() && is_refusal(error) {
-            self.prefer_fallback(!begun_as.is_fallback);
-        }
-    }
-
-    fn prefer_fallback(&self, prefers: bool) {
-        if !self.prefers_fallback.swap(prefers, Ordering::Relaxed) && prefers {
-            warn!(
-                "The remote store refuses the keys of the AWS profile, so the node acts as the next identity that it \
-                 has. Correct those keys, or remove them."
-            );
-        }
-    }
-}
-
-/// Stores refuse a login in many ways: with 400 for an empty key, and with 404 for one of another tenant.
-fn is_refusal(error: &Error) -> bool {
-    let text = error.to_string();
-    let is_busy = text.contains("status code: 408") || text.contains("status code: 429");
-    text.contains("status code: 4") && !is_busy && !has_code(error, NO_SUCH_KEY)
-}
-
-impl Style {
-    async fn send<T, F>(&self, path: &Path, request: impl Fn(Store) -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
     {
@@ -246,47 +154,5 @@ fn in_doubt(error: Error) -> Error {
     match error {
         Error::NotFound { source, .. } => Error::Generic { store: "S3", source },
         error => error,
-    }
-}
-
-#[cfg(test)]
-mod address_test {
-    use object_store::memory::InMemory;
-
-    use super::*;
-
-    fn with_two_identities() -> Address {
-        let address = || Address::fixed(Arc::new(InMemory::new()));
-        address().with_fallback(address())
-    }
-
-    fn answer(status: u16) -> Error {
-        let source = format!("Server returned non-2xx status code: {status}").into();
-        Error::Generic { store: "S3", source }
-    }
-
-    async fn begin(address: &Address) -> Identity {
-        let path = Path::from("key");
-        address.send_as_any(&path, |_| async { Ok(()) }).await.unwrap().1
-    }
-
-    #[tokio::test]
-    async fn uploads_that_are_refused_together_change_the_identity_once() {
-        let address = with_two_identities();
-        for is_fallback_next in [true, false] {
-            for upload in [begin(&address).await, begin(&address).await] {
-                address.note_failed_upload(upload, &answer(403));
-            }
-            assert_eq!(begin(&address).await.is_fallback, is_fallback_next);
-        }
-    }
-
-    #[tokio::test]
-    async fn busy_store_changes_no_identity() {
-        let address = with_two_identities();
-        for status in [408, 429, 503] {
-            address.note_failed_upload(begin(&address).await, &answer(status));
-            assert!(!begin(&address).await.is_fallback, "{status}");
-        }
     }
 }

@@ -81,7 +81,7 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
         .build();
     let store = Arc::new(built.map_err(|error| unusable(&secrets, &error))?);
     Ok(Client {
-        address: Address::fixed(store),
+        address: Address::Fixed(store),
         attributes: Attributes::new(),
         needs_checksums: None,
         secrets,

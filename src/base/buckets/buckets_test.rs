@@ -98,7 +98,7 @@ async fn mock(
         }
     });
     let keys = properties(&[&[(endpoint_key, &*endpoint)], credentials].concat());
-    let mut file = kavka_config::kafka_config::development_properties();
+    let mut file = kavka_config::development_properties();
     file.extend(
         keys.into_iter()
             .map(|(key, text)| (format!("rsm.config.{key}"), text)),

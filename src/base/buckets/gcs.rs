@@ -67,7 +67,7 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     // The builder's error is dropped, because it may quote the credentials.
     let store = built.map_err(|_| ConfigError::rule(UNUSABLE))?;
     Ok(Client {
-        address: Address::fixed(Arc::new(store)),
+        address: Address::Fixed(Arc::new(store)),
         attributes: Attributes::new(),
         needs_checksums: None,
         secrets,

@@ -9,9 +9,8 @@ use object_store::{GetOptions, MultipartUpload, PutPayload};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use super::address::Identity;
 use super::clients::Client;
-use crate::{StoreError, StoreResult, Upload, interrupted};
+use crate::{StoreResult, Upload, interrupted};
 use kavka_telemetry::warn;
 
 /// The parts that are being sent have at most this many bytes, unless one alone has more.
@@ -28,8 +27,6 @@ pub(super) struct Multipart {
     gathered_bytes: usize,
     /// `None` before the first part is sent, and again once the object is complete.
     upload: Option<Box<dyn MultipartUpload>>,
-    /// The identity that has begun `upload`, and so sends its parts.
-    begun_as: Option<Identity>,
     sending: JoinSet<object_store::Result<()>>,
     runtime: Handle,
 }
@@ -44,17 +41,9 @@ impl Multipart {
             gathered: Vec::new(),
             gathered_bytes: 0,
             upload: None,
-            begun_as: None,
             sending: JoinSet::new(),
             runtime,
         }
-    }
-
-    fn failure(&self, error: &object_store::Error) -> StoreError {
-        if let Some(identity) = self.begun_as {
-            self.client.address.note_failed_upload(identity, error);
-        }
-        self.client.unavailable(error)
     }
 
     fn take_part(&mut self) -> PutPayload {
@@ -71,7 +60,7 @@ impl Multipart {
                 .await
                 .and_then(Result::ok)
                 .ok_or_else(interrupted)?;
-            ended.map_err(|error| self.failure(&error))?;
+            ended.map_err(|error| self.client.unavailable(&error))?;
         }
         Ok(())
     }
@@ -84,12 +73,10 @@ impl Multipart {
             Some(upload) => upload,
             None => {
                 let (path, attributes) = (&self.path, &self.client.attributes);
-                let begun = self.client.address.send_as_any(path, |store| async move {
+                let begun = self.client.address.send(path, |store| async move {
                     store.put_multipart_opts(path, attributes.clone().into()).await
                 });
-                let (upload, identity) = begun.await.map_err(|error| self.failure(&error))?;
-                self.begun_as = Some(identity);
-                upload
+                begun.await.map_err(|error| self.client.unavailable(&error))?
             }
         };
         let part = upload.put_part(self.take_part());
@@ -107,7 +94,10 @@ impl Multipart {
                 .put_opts(path, whole.clone(), attributes.clone().into())
                 .await
         });
-        stored.await.map(drop).map_err(|error| self.failure(&error))
+        stored
+            .await
+            .map(drop)
+            .map_err(|error| self.client.unavailable(&error))
     }
 
     async fn complete(&mut self) -> StoreResult<()> {
@@ -130,7 +120,7 @@ impl Multipart {
             let options = GetOptions::default().with_head(true);
             let stored = self.client.address.get(&self.path, options).await;
             if !stored.is_ok_and(|object| object.meta.size == self.size) {
-                return Err(self.failure(&error));
+                return Err(self.client.unavailable(&error));
             }
         }
         self.upload = None;

@@ -11,8 +11,7 @@ use object_store::{Attribute, Attributes, ClientConfigKey};
 use super::address::Address;
 use super::clients::{Client, Recipe, flag_of, header_text, retries, unusable};
 use super::connector::Connector;
-use super::s3_identity::{Source, sources_of};
-use super::secrets::Secrets;
+use super::s3_identity::{Source, source_of};
 use kavka_config::ConfigError;
 use kavka_security::aws::environment::{domain_of, token_endpoint, wants_dual_stack, wants_fips};
 use kavka_telemetry::warn;
@@ -21,23 +20,8 @@ const REGION: &str = "storage.s3.region";
 const ASSUMED_REGION: &str = "us-east-1";
 
 pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
-    let (source, fallback) = sources_of(recipe)?;
+    let credential_source = source_of(recipe)?;
     let region = region_of(recipe)?;
-    let mut client = build_with(recipe, region, source, recipe.secrets())?;
-    if let Some(source) = fallback {
-        let fallback = build_with(recipe, region, source, client.secrets)?;
-        client.secrets = fallback.secrets;
-        client.address = client.address.with_fallback(fallback.address);
-    }
-    Ok(client)
-}
-
-fn build_with(
-    recipe: &Recipe,
-    region: &str,
-    credential_source: Source,
-    mut secrets: Secrets,
-) -> Result<Client, ConfigError> {
     let keys = &recipe.settings.keys;
     let endpoint = setting_or_variable(
         recipe,
@@ -76,7 +60,7 @@ fn build_with(
     if let Some(class) = keys.text("storage.s3.storage.class") {
         attributes.insert(Attribute::StorageClass, header_text(class)?.into());
     }
-    let mut credentials_file = None;
+    let (mut secrets, mut credentials_file) = (recipe.secrets(), None);
     if let Source::Keys(credential, file) = &credential_source {
         secrets.add(&credential.key_id);
         secrets.add(&credential.secret_key);
@@ -175,7 +159,7 @@ impl Styles {
     fn address(&self, bucket: &str, builder: AmazonS3Builder) -> object_store::Result<Address> {
         let builder = builder.with_virtual_hosted_style_request(!self.has_path_style);
         let Some(endpoint) = &self.endpoint else {
-            return Ok(Address::fixed(Arc::new(builder.build()?)));
+            return Ok(Address::Fixed(Arc::new(builder.build()?)));
         };
         let with_bucket = endpoint.replacen("://", &format!("://{bucket}."), 1);
         let first = if self.has_path_style {
@@ -187,7 +171,7 @@ impl Styles {
         // Host names ignore case, so in the host style a name with capital letters would mean another bucket.
         let fits_host = !bucket.contains(char::is_uppercase) && reqwest::Url::parse(&with_bucket).is_ok();
         if !self.may_fall_back || !fits_host {
-            return Ok(Address::fixed(Arc::new(store)));
+            return Ok(Address::Fixed(Arc::new(store)));
         }
         // An open address has a client for each style, and finds out which one the store understands.
         let by_host = builder

@@ -26,7 +26,7 @@ use kavka_security::aws::environment::{
     is_switched_on, setting,
 };
 use kavka_security::aws::is_safe_for_token;
-use kavka_security::aws::profile::{Profile, Reading};
+use kavka_security::aws::profile::Profile;
 use kavka_telemetry::warn;
 
 const PROVIDER_CLASS: &str = "storage.aws.credentials.provider.class";
@@ -46,7 +46,6 @@ const WEB_IDENTITY: [(&str, &str, Key); 3] = [
     ),
 ];
 
-#[derive(PartialEq)]
 pub(super) enum Source {
     /// An access key, and the file that it was read from, if any.
     Keys(AwsCredential, Option<CredentialsFile>),
@@ -120,28 +119,7 @@ fn credential_of([id, secret, token]: [Option<&str>; 3]) -> Result<Option<AwsCre
     }
 }
 
-/// Returns the source, and another one for the requests that the store refuses to the first. The other is
-/// that of the literal `Reading`, so that a node which has reached its bucket as that identity still does.
-pub(super) fn sources_of(recipe: &Recipe) -> Result<(Source, Option<Source>), ConfigError> {
-    let source = source_of(recipe, Reading::Amazon);
-    if !matches!(source, Ok(Source::Keys(_, Some(_))) | Err(_)) {
-        return Ok((source?, None));
-    }
-    match (source, source_of(recipe, Reading::Literal)) {
-        // Only one file is watched for new keys, and that must be the one which has served so far.
-        (Ok(Source::Keys(_, file)), Ok(Source::Keys(keys, former))) if file != former => {
-            Ok((Source::Keys(keys, former), None))
-        }
-        (Ok(source), Ok(literal)) if source != literal => Ok((source, Some(literal))),
-        (Err(error), Ok(literal)) => {
-            warn!("The remote store continues with the next source of credentials: {error}");
-            Ok((literal, None))
-        }
-        (source, _) => Ok((source?, None)),
-    }
-}
-
-fn source_of(recipe: &Recipe, reading: Reading) -> Result<Source, ConfigError> {
+pub(super) fn source_of(recipe: &Recipe) -> Result<Source, ConfigError> {
     let keys = &recipe.settings.keys;
     if let Some(path) = keys.text("storage.aws.credentials.file") {
         return of_credentials_file(path.as_ref());
@@ -151,10 +129,10 @@ fn source_of(recipe: &Recipe, reading: Reading) -> Result<Source, ConfigError> {
         return Ok(Source::Keys(credential, None));
     }
     let Some(class) = keys.text(PROVIDER_CLASS) else {
-        return first_source(recipe, reading);
+        return first_source(recipe);
     };
     let found = match class.strip_prefix("software.amazon.awssdk.auth.credentials.") {
-        Some("DefaultCredentialsProvider") => Some(first_source(recipe, reading)?),
+        Some("DefaultCredentialsProvider") => Some(first_source(recipe)?),
         Some("SystemPropertyCredentialsProvider") => of_properties(recipe),
         Some("EnvironmentVariableCredentialsProvider") => of_variables(recipe)?,
         Some("WebIdentityTokenFileCredentialsProvider") => match of_web_variables(recipe) {
@@ -165,7 +143,7 @@ fn source_of(recipe: &Recipe, reading: Reading) -> Result<Source, ConfigError> {
             None => of_web_identity(recipe),
         },
         Some("ProfileCredentialsProvider") => {
-            let profile = Profile::of_variables(recipe, reading);
+            let profile = Profile::of_variables(recipe);
             match keys_of(&profile)? {
                 Some(source) => {
                     warn_of_unused_properties(recipe);
@@ -184,11 +162,11 @@ fn source_of(recipe: &Recipe, reading: Reading) -> Result<Source, ConfigError> {
 
 /// Searches in the order of the list at the top of this file, unless `AWS_SKIP_SIGNATURE` asks for unsigned
 /// requests, which need no credentials.
-fn first_source(recipe: &Recipe, reading: Reading) -> Result<Source, ConfigError> {
+fn first_source(recipe: &Recipe) -> Result<Source, ConfigError> {
     if recipe.variable("AWS_SKIP_SIGNATURE").and_then(flag_of) == Some(true) {
         return Ok(Source::Anonymous);
     }
-    let profile = Profile::of_variables(recipe, reading);
+    let profile = Profile::of_variables(recipe);
     let without_properties = match of_variables(recipe)?.or_else(|| of_web_variables(recipe)) {
         None => keys_of(&profile)?,
         found => found,
@@ -293,8 +271,9 @@ fn of_container(recipe: &Recipe) -> Result<Option<Source>, ConfigError> {
         .variable(CONTAINER_TOKEN_FILE)
         .or(recipe.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN"));
     if token.is_some() && !url.parse().is_ok_and(|url| is_safe_for_token(&url)) {
-        // Amazon's libraries refuse this, but 0.1.1 has accepted it.
-        warn!("{FULL_URI} gets the container's token without TLS. Give it an https:// URL");
+        return Err(ConfigError::rule(format!(
+            "{FULL_URI} would get the container's token without TLS. Give it an https:// URL."
+        )));
     }
     Ok(Some(Source::Container))
 }

@@ -1,9 +1,12 @@
 //! Finds and reads the files of AWS profiles, `~/.aws/credentials` and `~/.aws/config`.
+//!
+//! As in Amazon's library for Java, `~/` is the home, a comment may follow a value, repeated sections are
+//! merged, and the last value of a key counts.
 
 use std::path::{Path, PathBuf};
 
 use super::environment::Environment;
-use kavka_config::ConfigError;
+use kavka_config::{ConfigError, text};
 
 /// kavka's image sets this to the home in Apache Kafka's, where credentials are mounted. Its own home is `/`.
 const SECOND_HOME: &str = "KAVKA_SECOND_HOME";
@@ -24,10 +27,14 @@ pub struct CredentialsFile {
 }
 
 impl CredentialsFile {
+    /// Bytes that are no character are replaced, because to skip a profile would mean another identity.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let path = path.to_owned();
-        match std::fs::read_to_string(&path) {
-            Ok(text) => Ok(Self { path, text }),
+        match std::fs::read(&path) {
+            Ok(bytes) => Ok(Self {
+                path,
+                text: text::decode(&bytes).unwrap_or_else(|error| error.replaced()),
+            }),
             Err(error) => Err(ConfigError::File {
                 path,
                 reason: error.to_string(),
@@ -36,65 +43,44 @@ impl CredentialsFile {
     }
 }
 
-#[derive(Clone, Copy, PartialEq)]
-pub enum Reading {
-    /// As in Amazon's library for Java: `~/` is the home, a comment may follow a value, repeated sections are
-    /// merged, and the last value of a key counts.
-    Amazon,
-    /// As in the release a76a609: only `HOME` names the home, and the first section's first value counts.
-    Literal,
+fn file_at(environment: &dyn Environment, path: &str) -> Option<CredentialsFile> {
+    match path.strip_prefix("~/") {
+        Some(path) => file_in_home(environment, path),
+        None => CredentialsFile::read(Path::new(path)).ok(),
+    }
 }
 
-impl Reading {
-    fn file_at(self, environment: &dyn Environment, path: &str) -> Option<CredentialsFile> {
-        match path.strip_prefix("~/") {
-            Some(path) if self == Self::Amazon => self.file_in_home(environment, path),
-            _ => CredentialsFile::read(Path::new(path)).ok(),
-        }
-    }
+fn file_in_home(environment: &dyn Environment, path: &str) -> Option<CredentialsFile> {
+    let read = |home: &Path| CredentialsFile::read(&home.join(path)).ok();
+    let named = environment.variable("HOME").map(PathBuf::from);
+    let of_jvm = || environment.property("user.home").map(PathBuf::from);
+    let home = named.or_else(of_jvm).or_else(std::env::home_dir);
+    home.and_then(|home| read(&home))
+        .or_else(|| read(Path::new(environment.variable(SECOND_HOME)?)))
+}
 
-    fn file_in_home(self, environment: &dyn Environment, path: &str) -> Option<CredentialsFile> {
-        let read = |home: &Path| CredentialsFile::read(&home.join(path)).ok();
-        let named = environment.variable("HOME").map(PathBuf::from);
-        if self == Self::Literal {
-            return read(&named?);
+/// Returns the value of a key in the section `[heading]`.
+fn value_in<'a>(text: &'a str, heading: &str, key: &str) -> Option<&'a str> {
+    let (mut is_inside, mut found) = (false, None);
+    for line in text.lines().map(str::trim) {
+        if let Some(rest) = line.strip_prefix('[') {
+            let name = rest.split_once(']').map(|(name, _)| name.split_whitespace());
+            is_inside = name.is_some_and(|words| words.eq(heading.split_whitespace()));
+        } else if is_inside
+            && let Some((name, value)) = line.split_once('=')
+            && name.trim().eq_ignore_ascii_case(key)
+        {
+            let comments = [" #", " ;", "\t#", "\t;"]
+                .iter()
+                .filter_map(|start| value.find(start));
+            found = value.get(..comments.min().unwrap_or(value.len()));
         }
-        let of_jvm = || environment.property("user.home").map(PathBuf::from);
-        let home = named.or_else(of_jvm).or_else(std::env::home_dir);
-        home.and_then(|home| read(&home))
-            .or_else(|| read(Path::new(environment.variable(SECOND_HOME)?)))
     }
-
-    /// Returns the value of a key in the section `[heading]`.
-    fn value_in<'a>(self, text: &'a str, heading: &str, key: &str) -> Option<&'a str> {
-        let (mut is_inside, mut found) = (false, None);
-        for line in text.lines().map(str::trim) {
-            if let Some(rest) = line.strip_prefix('[') {
-                if is_inside && self == Self::Literal {
-                    break;
-                }
-                let name = rest.split_once(']').map(|(name, _)| name.split_whitespace());
-                is_inside = name.is_some_and(|words| words.eq(heading.split_whitespace()));
-            } else if is_inside
-                && let Some((name, value)) = line.split_once('=')
-                && name.trim().eq_ignore_ascii_case(key)
-            {
-                if self == Self::Literal {
-                    return Some(value);
-                }
-                let comments = [" #", " ;", "\t#", "\t;"]
-                    .iter()
-                    .filter_map(|start| value.find(start));
-                found = value.get(..comments.min().unwrap_or(value.len()));
-            }
-        }
-        found
-    }
+    found
 }
 
 /// A profile has a section in `~/.aws/credentials`, in `~/.aws/config`, or in both.
 pub struct Profile {
-    reading: Reading,
     pub name: String,
     pub is_named_by_variable: bool,
     pub credentials: Option<CredentialsFile>,
@@ -102,13 +88,12 @@ pub struct Profile {
 }
 
 impl Profile {
-    pub fn of_variables(environment: &dyn Environment, reading: Reading) -> Self {
+    pub fn of_variables(environment: &dyn Environment) -> Self {
         let file = |variable: &str, name: &str| match environment.variable(variable) {
-            Some(path) => reading.file_at(environment, path),
-            None => reading.file_in_home(environment, &format!(".aws/{name}")),
+            Some(path) => file_at(environment, path),
+            None => file_in_home(environment, &format!(".aws/{name}")),
         };
         Self {
-            reading,
             name: environment
                 .variable("AWS_PROFILE")
                 .unwrap_or("default")
@@ -123,12 +108,11 @@ impl Profile {
     pub fn with_properties(self, environment: &dyn Environment) -> Self {
         let file =
             |property: &str, of_variables: Option<CredentialsFile>| match environment.property(property) {
-                Some(path) => self.reading.file_at(environment, &path),
+                Some(path) => file_at(environment, &path),
                 None => of_variables,
             };
         Self {
             name: environment.property("aws.profile").unwrap_or(self.name),
-            reading: self.reading,
             is_named_by_variable: self.is_named_by_variable,
             credentials: file("aws.sharedCredentialsFile", self.credentials),
             config: file("aws.configFile", self.config),
@@ -136,18 +120,14 @@ impl Profile {
     }
 
     pub fn in_credentials(&self, key: &str) -> Option<&str> {
-        self.reading
-            .value_in(&self.credentials.as_ref()?.text, &self.name, key)
+        value_in(&self.credentials.as_ref()?.text, &self.name, key)
     }
 
     /// In this file, only the default profile may lack the word `profile` before its name.
     pub fn in_config(&self, key: &str) -> Option<&str> {
         let text = &self.config.as_ref()?.text;
-        match self
-            .reading
-            .value_in(text, &format!("profile {}", self.name), key)
-        {
-            None if self.name == "default" => self.reading.value_in(text, "default", key),
+        match value_in(text, &format!("profile {}", self.name), key) {
+            None if self.name == "default" => value_in(text, "default", key),
             found => found,
         }
     }

@@ -17,10 +17,11 @@ use super::oauthbearer::message;
 use super::{SaslClient, jaas};
 use crate::aws::credentials::{self, Credentials, Found, Role};
 use crate::aws::environment::{Environment, setting, variables};
-use crate::aws::profile::{Profile, Reading};
+use crate::aws::profile::Profile;
 use crate::aws::signature::Call;
 use kavka_config::java::jvm_options::system_property;
-use kavka_config::{ConfigError, ListenerSettings, SecurityProtocol};
+use kavka_config::listeners::SecurityProtocol;
+use kavka_config::{ConfigError, ListenerSettings};
 use kavka_telemetry::warn;
 
 const MECHANISM: &str = "AWS_MSK_IAM";
@@ -160,7 +161,7 @@ impl Login {
     }
 
     fn profile(&self) -> Profile {
-        let mut profile = Profile::of_variables(self, Reading::Amazon).with_properties(self);
+        let mut profile = Profile::of_variables(self).with_properties(self);
         if let Some(name) = self.option("awsProfileName") {
             profile.name = name.to_owned();
         }
