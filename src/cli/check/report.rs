@@ -31,10 +31,8 @@ pub(super) enum Subject {
 
 impl Subject {
     /// An operator may accept these obstacles, because only the operator can know whether they matter.
-    /// `Telemetry` is never an obstacle, but scripts may still name it.
-    const ACCEPTABLE: [Self; 8] = [
+    const ACCEPTABLE: [Self; 7] = [
         Self::Groups,
-        Self::Telemetry,
         Self::Requests,
         Self::Replication,
         Self::Offline,
