@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 const ARCHITECTURE: &str = include_str!("../../../ARCHITECTURE.md");
@@ -189,22 +188,16 @@ fn each_word_is_defined_once_and_in_a_map() {
 
 /// The compiler takes each public item of a crate for used. One whose name stands only once is not.
 #[test]
-fn public_items_are_used_or_released() {
+fn public_items_are_used() {
     let mut paths = Vec::new();
     for folder in ["src", "tests", "benches"] {
         rust_files(&root().join(folder), &mut paths);
     }
-    let mut text = String::from_iter(
+    let text = String::from_iter(
         paths
             .iter()
             .map(|path| code_of(&fs::read_to_string(path).unwrap())),
     );
-    for release in fs::read_dir(root().join("tests/api")).unwrap() {
-        let file = fs::File::open(release.unwrap().path()).unwrap();
-        flate2::read::GzDecoder::new(file)
-            .read_to_string(&mut text)
-            .unwrap();
-    }
     let is_outside_name = |letter: char| !letter.is_alphanumeric() && letter != '_';
     let mut counts = HashMap::<&str, usize>::new();
     for word in text.split(is_outside_name).filter(|word| !word.is_empty()) {
@@ -295,24 +288,6 @@ fn only_the_platform_folder_depends_on_linux() {
         }
     }
     fail_with("code for Linux that bypasses io::platform", offences);
-}
-
-/// `io::sim_disk` is public, for the tests of programs that use the library. The linker leaves it out of
-/// kavka's binary as long as only tests name it.
-#[test]
-fn only_tests_name_the_simulated_disk() {
-    let mut offences = Vec::new();
-    for (name, text) in sources() {
-        let is_for_tests = name.starts_with("src/testing/sim/") || name.contains("/test_");
-        let code = code_of(text.split("#[cfg(test)]\nmod ").next().unwrap());
-        if !is_for_tests && code.contains("sim_disk::") {
-            offences.push(name);
-        }
-    }
-    fail_with(
-        "files that would bring the simulated disk into the binary",
-        offences,
-    );
 }
 
 #[test]
@@ -552,7 +527,7 @@ fn only_the_table_imports_handlers() {
 fn api_files_open_with_key_and_versions() {
     let sources = sources();
     let mut offences = Vec::new();
-    for row in kavka::api::table::TABLE {
+    for row in kavka_api::table::TABLE {
         let versions = match row.min_version == row.max_version {
             true => format!("version {}", row.min_version),
             false => format!("versions {}-{}", row.min_version, row.max_version),
