@@ -11,7 +11,6 @@ pub mod log_output;
 mod loggers;
 pub mod logging;
 mod macros;
-mod targets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -22,7 +21,6 @@ use tracing_subscriber::EnvFilter;
 
 use kavka_collections::stable_sort::CollectByInsert;
 
-#[doc(hidden)]
 pub use {macros::library_path, macros::library_path_length, tracing, tracing::Level};
 
 /// Its level applies to every logger that has none of its own.
@@ -164,8 +162,7 @@ impl LogLevels {
         }
     }
 
-    /// The filter for tracing. Operators may name a module without its folder, or the console by its former
-    /// path, so `targets` adds copies of such directives under the real paths.
+    /// The filter for tracing.
     fn directives(&self) -> String {
         let directive = |module: &str| {
             let level = tracing_name(self.level_of_module(module)).unwrap_or("info");
@@ -179,11 +176,9 @@ impl LogLevels {
             // Kafka's loggers may have set.
             directives.extend(loggers::WITH_OWN_LEVEL.map(directive));
         }
-        for other in &self.others {
-            directives.extend(targets::in_all_folders(other));
-        }
+        directives.extend(self.others.iter().cloned());
         directives.extend(self.modules_of_set_loggers().into_iter().map(directive));
-        Vec::from_iter(directives.into_iter().flat_map(targets::with_console)).join(",")
+        Vec::from_iter(directives.into_iter().flat_map(loggers::with_console)).join(",")
     }
 
     fn modules_of_set_loggers(&self) -> BTreeSet<&'static str> {

@@ -129,8 +129,30 @@ pub(super) fn all() -> impl Iterator<Item = (String, &'static [&'static str])> {
     )
 }
 
+/// The console has no logger of its own and follows `kavka.cli`, so a directive for that is copied for it.
+pub(super) fn with_console(directive: String) -> impl Iterator<Item = String> {
+    let (path, level) = directive.split_at(directive.find('=').unwrap_or(directive.len()));
+    let copy = (path == "kavka::cli").then(|| format!("kavka::console{level}"));
+    copy.into_iter().chain([directive])
+}
+
 #[cfg(test)]
 mod loggers_test {
+    use tracing::Level;
+    use tracing_subscriber::filter::Targets;
+
+    use crate::LogLevels;
+
+    #[test]
+    fn console_follows_the_logger_of_the_commands() {
+        let shows_debug = |directives: &str| {
+            let filter: Targets = LogLevels::parse(directives).directives().parse().unwrap();
+            filter.would_enable("kavka::console::gate::entrance", &Level::DEBUG)
+        };
+        assert!(shows_debug("kavka.cli=debug") && shows_debug("kavka::cli=debug"));
+        assert!(!shows_debug("kavka::cli::docker=debug"));
+    }
+
     #[test]
     fn every_logger_governs_modules_that_exist() {
         for module in super::all().flat_map(|(_, modules)| modules) {
