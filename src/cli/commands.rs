@@ -55,6 +55,7 @@ static TOOLS_BY_FOLDER: &[&[Tool]] = &[
     security::TOOLS,
     kavka_balance::TOOLS,
     kavka_mirror::TOOLS,
+    kavka_backup::TOOLS,
     kavka_console::TOOLS,
 ];
 

@@ -1,6 +1,6 @@
 //! The command line. `commands.rs` lists the commands, and `invocation.rs` finds the one that is meant.
 //! Those that work on this machine are here. Those that ask a cluster are in `tools/`, `health/`,
-//! `balance/`, `mirror/` and `console/`.
+//! `balance/`, `mirror/`, `backup/` and `console/`.
 //!
 //! A command prints its result to stdout. If it fails, it prints one line to stderr and exits with 1.
 

@@ -1,4 +1,4 @@
-//! The state of a cluster's mirrors, backups and restores, and its reader. `mirror/store.rs` writes it.
+//! The state of a cluster's mirrors, backups and restores, and its reader. `copying/store.rs` writes it.
 //!
 //! It lies in one compacted partition, which no broker reads. A key is the kind of an entry, a slash and its
 //! name. A value is JSON, as in `{"version":1,"entry":{...}}`. Topic ids are written as Kafka prints them.

@@ -7,20 +7,20 @@ use serde::{Deserialize, Serialize};
 
 use super::format::{Catalog, DOCUMENT_BYTES_MAX, LABEL_KEY, Label, encode};
 use super::{Backup, Checkpoint};
-use crate::acls::guards::{KEPT_OFF_STATE, local_groups, may_allow_everyone, naming, warnings};
-use crate::acls::order::change_in_order;
-use crate::acls::resources_of;
-use crate::acls::rules::{self, CLUSTER, GROUP, Owners, Reach, Resources, TOPIC, allows};
-use crate::check::some_of;
-use crate::clusters::cluster_id;
-use crate::completeness::{Judgement, Kind, OnLoss, Part};
-use crate::error::{At, refuse};
-use crate::reading::trust::Trust;
 use crate::restore::{Restoration, RestoredAcls, Target};
-use crate::{MirrorResult, Selection};
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::admin::acls::ALL_ACLS;
 use kavka_cluster_client::mirror_state::State;
+use kavka_copying::acls::guards::{KEPT_OFF_STATE, local_groups, may_allow_everyone, warnings};
+use kavka_copying::acls::order::change_in_order;
+use kavka_copying::acls::resources_of;
+use kavka_copying::acls::rules::{self, CLUSTER, GROUP, Owners, Reach, Resources, TOPIC, allows};
+use kavka_copying::completeness::{Judgement, Kind, OnLoss, Part};
+use kavka_copying::reading::cluster_id;
+use kavka_copying::reading::trust::Trust;
+use kavka_copying::selection::Selection;
+use kavka_copying::sentences::{naming, some_of};
+use kavka_copying::{At, CopyResult, refuse};
 use kavka_protocol::ErrorCode;
 use kavka_security::acl::{AccessControlEntry, codes};
 use kavka_shell::acl_names::{operation_name, pattern_type_name, permission_type_name, resource_type_name};
@@ -103,7 +103,7 @@ pub(crate) async fn read_acls(
     trust: &Trust<'_>,
     selection: &Selection,
     were_read: bool,
-) -> MirrorResult<AclReading> {
+) -> CopyResult<AclReading> {
     let agreement = trust.agreement();
     let described = cluster.describe_acls(ALL_ACLS).await;
     let is_in_doubt = described.is_ok() && !trust.is_beyond_doubt(agreement);
@@ -150,7 +150,7 @@ fn known_entries(acls: &[Acl], judgement: &mut Judgement) -> rules::Acls {
 }
 
 /// Fails unless the user has said that the topics may be more open than they were.
-fn allow_opening(settings: &Restoration, judgement: &RefCell<Judgement>, why: &str) -> MirrorResult {
+fn allow_opening(settings: &Restoration, judgement: &RefCell<Judgement>, why: &str) -> CopyResult {
     let text = format!("{why} So the topics may be more open than they were.");
     if settings.on_loss == OnLoss::Fail || settings.acls == RestoredAcls::All {
         refuse!("{text} To restore them even so, add --no-acls or --accept-loss, without --acls.");
@@ -164,7 +164,7 @@ async fn read_both(
     backup: &Backup,
     checkpoint: &Checkpoint,
     cluster: &Cluster,
-) -> MirrorResult<Result<(Acls, rules::Acls), String>> {
+) -> CopyResult<Result<(Acls, rules::Acls), String>> {
     let Some(object) = &checkpoint.acls else {
         let why = "The backup has no ACLs at that checkpoint. Its user may have lacked Describe on the \
                    cluster, or a broker did not answer.";
@@ -214,7 +214,7 @@ fn with_unknown_denial(acls: &[Acl], targets: &[Target]) -> BTreeSet<String> {
     denied.map(|it| it.name.clone()).collect()
 }
 
-fn narrowed_to(followed: Resources, source: &rules::Acls, here: &rules::Acls) -> MirrorResult<rules::Acls> {
+fn narrowed_to(followed: Resources, source: &rules::Acls, here: &rules::Acls) -> CopyResult<rules::Acls> {
     Reach {
         followed,
         ..Reach::default()
@@ -228,7 +228,7 @@ fn narrowed_to(followed: Resources, source: &rules::Acls, here: &rules::Acls) ->
 }
 
 /// The ACLs for nothing but the targets and their groups. A renamed topic gets those of its old name.
-fn confined(source: &rules::Acls, here: &rules::Acls, targets: &[Target]) -> MirrorResult<rules::Acls> {
+fn confined(source: &rules::Acls, here: &rules::Acls, targets: &[Target]) -> CopyResult<rules::Acls> {
     let (mut kept, mut renames) = (Resources::new(), BTreeMap::new());
     for Target { name, manifest, .. } in targets {
         kept.extend(manifest.groups.keys().map(|id| (GROUP, id.as_str().into())));
@@ -269,7 +269,7 @@ impl AclPlan {
         settings: &Restoration,
         targets: &[Target],
         judgement: &RefCell<Judgement>,
-    ) -> MirrorResult<Self> {
+    ) -> CopyResult<Self> {
         let wants_grants = settings.acls == RestoredAcls::All;
         // The ACLs of a topic that an earlier run has opened are its owner's to change.
         if settings.acls == RestoredAcls::None || !(wants_grants || targets.iter().any(Target::is_copying)) {
@@ -347,7 +347,7 @@ impl AclPlan {
         backup: &Backup,
         catalog: &Catalog,
         settings: &Restoration,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let resources = self
             .acls
             .iter()
@@ -385,7 +385,7 @@ impl AclPlan {
         here: &rules::Acls,
         targets: &[Target],
         judgement: &mut Judgement,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let is_first = is_open && !here.iter().any(|acl| acl.resource_type == CLUSTER);
         if self
             .acls
@@ -435,7 +435,7 @@ impl AclPlan {
         settings: &Restoration,
         targets: &[Target],
         judgement: &RefCell<Judgement>,
-    ) -> MirrorResult<BTreeSet<String>> {
+    ) -> CopyResult<BTreeSet<String>> {
         let acls = Vec::from_iter(self.acls.iter().cloned());
         let uncreated = change_in_order(&settings.destination, &acls, &[]).await?;
         if let Err(error) = uncreated.check() {

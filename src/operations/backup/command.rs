@@ -9,19 +9,20 @@ use rustix::process::{Resource, getrlimit};
 use tokio::runtime::Handle;
 
 use super::{Backup, Recording};
-use crate::command::{accept_gaps_flag, await_signal, keep_freed_memory, patterns, printer};
-use crate::schemas::listing::{HIDDEN_SUBJECTS, has_login};
-use crate::{OnLoss, Selection};
 use kavka_cluster_client::{ClientSettings, Cluster, Properties};
+use kavka_copying::command_line::{accept_gaps_flag, await_signal, keep_freed_memory, patterns, printer};
+use kavka_copying::completeness::OnLoss;
+use kavka_copying::schemas::listing::{HIDDEN_SUBJECTS, has_login};
+use kavka_copying::selection::Selection;
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_registry::client::RegistryClient;
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::{file, switch, value};
-use kavka_shell::registry::{client_of, url_of};
+use kavka_shell::registry::url_of;
 use kavka_shell::units::parse_bytes;
 use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, files, time};
 
-pub const TOOL: Tool = Tool {
+pub(crate) const TOOL: Tool = Tool {
     name: "backup",
     classes: &[],
     summary: "copies topics of any Kafka to S3, GCS, Azure or a directory",
@@ -299,7 +300,10 @@ pub async fn connect(call: &Call) -> ToolResult<(Cluster, Option<RegistryClient>
     if call.flags.subcommand() == Some("run") && url.as_ref().is_some_and(|url| has_login(url, &properties)) {
         call.out.warn(HIDDEN_SUBJECTS);
     }
-    let registry = url.map(|url| client_of(&url, &properties)).transpose()?;
+    let registry = url
+        .map(|url| RegistryClient::from_properties(&url, &properties))
+        .transpose();
+    let registry = registry.map_err(|error| ToolError::Failed(error.to_string()))?;
     properties.set_if_absent("client.id", "kavka-backup");
     call.cluster_with(&properties)?.make_first_contact().await?;
     Ok((Cluster::new(ClientSettings::new(&properties)?), registry))

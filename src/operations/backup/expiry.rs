@@ -9,8 +9,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use super::Backup;
 use super::format::{CLUSTER, Catalog, Checkpoint, Key, Object, Piece, TOPICS, checkpoint_key};
 use super::walk::Walk;
-use crate::MirrorResult;
-use crate::error::refuse;
+use kavka_copying::{CopyResult, refuse};
 
 const TOPICS_AT_ONCE: usize = 32;
 const KEYS_IN_MEMORY: usize = 1024;
@@ -42,7 +41,7 @@ impl Needs {
 }
 
 impl Backup {
-    pub(super) async fn delete_expired(&self) -> MirrorResult {
+    pub(super) async fn delete_expired(&self) -> CopyResult {
         let (oldest, numbers) = self.oldest_checkpoint().await?;
         let (mut last_number, mut refusal) = (oldest.number, Ok(()));
         // A writer notices by the lack of its last checkpoint that its next has expired too. So they go in
@@ -79,21 +78,21 @@ impl Backup {
     }
 
     /// They are sorted, because a directory syncs once for neighbours.
-    async fn delete_all(&self, keys: BTreeSet<String>) -> MirrorResult {
+    async fn delete_all(&self, keys: BTreeSet<String>) -> CopyResult {
         for keys in Vec::from_iter(keys).chunks(DELETIONS_AT_ONCE) {
             self.delete_unless_locked(keys).await?;
         }
         Ok(())
     }
 
-    async fn delete_unless_locked(&self, keys: &[String]) -> MirrorResult {
+    async fn delete_unless_locked(&self, keys: &[String]) -> CopyResult {
         self.delete(keys).await.or_else(|error| {
             refuse!("If the store locks its objects, make --keep longer than the lock. {error}")
         })
     }
 
     /// It also returns all numbers. The oldest is genuine if it still counts after it was read.
-    async fn oldest_checkpoint(&self) -> MirrorResult<(Checkpoint, Vec<u64>)> {
+    async fn oldest_checkpoint(&self) -> CopyResult<(Checkpoint, Vec<u64>)> {
         let oldest = self.read_checkpoint(self.timeline().await?.newest.oldest).await?;
         let numbers = self.checkpoint_numbers().await?;
         match numbers.last() {
@@ -104,7 +103,7 @@ impl Backup {
         }
     }
 
-    async fn needs_of(&self, checkpoint: &Checkpoint) -> MirrorResult<Needs> {
+    async fn needs_of(&self, checkpoint: &Checkpoint) -> CopyResult<Needs> {
         let (mut needs, catalog) = (
             Needs::default(),
             self.read_document::<Catalog>(&checkpoint.catalog).await?,
@@ -125,7 +124,7 @@ impl Backup {
         Ok(needs.take())
     }
 
-    async fn add_needs(&self, topic: &str, object: &Object, needs: &RefCell<Needs>) -> MirrorResult {
+    async fn add_needs(&self, topic: &str, object: &Object, needs: &RefCell<Needs>) -> CopyResult {
         needs.borrow_mut().add(object);
         let note = |piece: &Piece| {
             needs.borrow_mut().add(&piece.object);

@@ -1,8 +1,8 @@
 //! Tells the judgement of completeness what one checkpoint lacks. Pure.
 
 use super::format::{Catalog, Checkpoint, Manifest};
-use crate::check::some_of;
-use crate::completeness::{Judgement, Kind, Part, Stage, TopicFate};
+use kavka_copying::completeness::{Judgement, Kind, Part, Stage, TopicFate};
+use kavka_copying::sentences::some_of;
 use kavka_shell::time::iso;
 
 /// What the user wants of a checkpoint.
@@ -23,118 +23,114 @@ impl Wanted<'_> {
     };
 }
 
-impl Judgement {
-    pub(crate) fn of_checkpoint(checkpoint: &Checkpoint, catalog: &Catalog, wanted: &Wanted<'_>) -> Self {
-        let (mut judgement, lacks) = (Self::default(), &catalog.lacks);
-        let holdup = checkpoint.holdup.as_deref().unwrap_or_default();
-        match checkpoint.complete_ms {
-            None => {
-                let text = format!(
-                    "Up to {}, the backup was never complete. {holdup}",
-                    iso(checkpoint.at_ms)
-                );
-                // The cause may lie in a topic that is not wanted. Then the manifests decide.
-                let count = catalog.topics.keys().filter(|name| (wanted.topics)(name)).count();
-                let wants_all =
-                    count >= checkpoint.topic_count && lacks.topics.keys().all(|name| (wanted.topics)(name));
-                let kind = if wants_all { Kind::Missing } else { Kind::Lag };
-                judgement.add(kind, Part::Records, text.trim_end());
-                if wanted.groups.is_some() && !lacks.knows_groups {
-                    let text =
-                        "The backup had not read all groups yet, so some may get no committed offsets.";
-                    judgement.add(Kind::Unseen, Part::Groups, text);
-                }
-            }
-            Some(at_ms) if !holdup.is_empty() => {
-                let text = format!("What was written after {} may be missing. {holdup}", iso(at_ms));
-                judgement.add(Kind::Lag, Part::Records, text);
-            }
-            Some(_) => {}
-        }
-        for (name, reason) in lacks.topics.iter().filter(|(name, _)| (wanted.topics)(name)) {
-            judgement.topic(name, &TopicFate::LeftOut(reason.clone()), Stage::Final);
-        }
-        for name in lacks.expected_topics.keys().filter(|name| (wanted.topics)(name)) {
-            if !catalog.topics.contains_key(name) && !lacks.topics.contains_key(name) {
-                judgement.topic(name, &TopicFate::NotBegun, Stage::Growing);
-            }
-        }
-        let lacks_group = wanted
-            .groups
-            .is_some_and(|is_wanted| lacks.unread_groups.iter().any(|id| is_wanted(id)));
-        for (kind, part, text, is_wanted) in [
-            (Kind::DeletedAtSource, Part::Records, &lacks.records, true),
-            (Kind::Unseen, Part::Groups, &lacks.groups, lacks_group),
-            (
-                Kind::Unseen,
-                Part::Groups,
-                &lacks.hidden_groups,
-                wanted.groups.is_some() && !wanted.knows_groups,
-            ),
-            (Kind::Unseen, Part::Schemas, &lacks.schemas, wanted.has_schemas),
-            (Kind::Lag, Part::Schemas, &lacks.newer_schemas, true),
-            (Kind::Lag, Part::Acls, &lacks.newer_acls, true),
-        ] {
-            if let Some(text) = text.as_ref().filter(|_| is_wanted) {
-                judgement.add(kind, part, text);
-            }
-        }
-        for (name, peak) in catalog.peaks.iter().filter(|(name, _)| (wanted.topics)(name)) {
+pub(crate) fn judge_checkpoint(checkpoint: &Checkpoint, catalog: &Catalog, wanted: &Wanted<'_>) -> Judgement {
+    let (mut judgement, lacks) = (Judgement::default(), &catalog.lacks);
+    let holdup = checkpoint.holdup.as_deref().unwrap_or_default();
+    match checkpoint.complete_ms {
+        None => {
             let text = format!(
-                "Retention or a deletion has removed most records of {name} at once. `kavka restore --topics \
-                 {name} --at {}` brings back the {} offsets that it had.",
-                iso(peak.at_ms),
-                peak.offsets
+                "Up to {}, the backup was never complete. {holdup}",
+                iso(checkpoint.at_ms)
             );
-            judgement.add(Kind::DeletedAtSource, Part::Records, text);
+            // The cause may lie in a topic that is not wanted. Then the manifests decide.
+            let count = catalog.topics.keys().filter(|name| (wanted.topics)(name)).count();
+            let wants_all =
+                count >= checkpoint.topic_count && lacks.topics.keys().all(|name| (wanted.topics)(name));
+            let kind = if wants_all { Kind::Missing } else { Kind::Lag };
+            judgement.add(kind, Part::Records, text.trim_end());
+            if wanted.groups.is_some() && !lacks.knows_groups {
+                let text = "The backup had not read all groups yet, so some may get no committed offsets.";
+                judgement.add(Kind::Unseen, Part::Groups, text);
+            }
         }
-        judgement
+        Some(at_ms) if !holdup.is_empty() => {
+            let text = format!("What was written after {} may be missing. {holdup}", iso(at_ms));
+            judgement.add(Kind::Lag, Part::Records, text);
+        }
+        Some(_) => {}
     }
+    for (name, reason) in lacks.topics.iter().filter(|(name, _)| (wanted.topics)(name)) {
+        judgement.topic(name, &TopicFate::LeftOut(reason.clone()), Stage::Final);
+    }
+    for name in lacks.expected_topics.keys().filter(|name| (wanted.topics)(name)) {
+        if !catalog.topics.contains_key(name) && !lacks.topics.contains_key(name) {
+            judgement.topic(name, &TopicFate::NotBegun, Stage::Growing);
+        }
+    }
+    let lacks_group = wanted
+        .groups
+        .is_some_and(|is_wanted| lacks.unread_groups.iter().any(|id| is_wanted(id)));
+    for (kind, part, text, is_wanted) in [
+        (Kind::DeletedAtSource, Part::Records, &lacks.records, true),
+        (Kind::Unseen, Part::Groups, &lacks.groups, lacks_group),
+        (
+            Kind::Unseen,
+            Part::Groups,
+            &lacks.hidden_groups,
+            wanted.groups.is_some() && !wanted.knows_groups,
+        ),
+        (Kind::Unseen, Part::Schemas, &lacks.schemas, wanted.has_schemas),
+        (Kind::Lag, Part::Schemas, &lacks.newer_schemas, true),
+        (Kind::Lag, Part::Acls, &lacks.newer_acls, true),
+    ] {
+        if let Some(text) = text.as_ref().filter(|_| is_wanted) {
+            judgement.add(kind, part, text);
+        }
+    }
+    for (name, peak) in catalog.peaks.iter().filter(|(name, _)| (wanted.topics)(name)) {
+        let text = format!(
+            "Retention or a deletion has removed most records of {name} at once. `kavka restore --topics \
+             {name} --at {}` brings back the {} offsets that it had.",
+            iso(peak.at_ms),
+            peak.offsets
+        );
+        judgement.add(Kind::DeletedAtSource, Part::Records, text);
+    }
+    judgement
+}
 
-    /// A topic that has once been complete only lags, as when it has just got a new partition. So does one
-    /// that had no records at the complete time.
-    pub(crate) fn manifest(
-        &mut self,
-        checkpoint: &Checkpoint,
-        catalog: &Catalog,
-        manifest: &Manifest,
-        stage: Stage,
-    ) {
-        let mut positions = manifest.groups.values().flat_map(|it| it.positions.values());
-        let awaits_positions = manifest.first_bytes.is_none() && positions.all(|it| it.0 == 0);
-        if (checkpoint.complete_ms.is_none() || awaits_positions) && !manifest.groups.is_empty() {
-            let text = format!(
-                "The backup had no committed offsets on {} yet, so these groups begin at its log start: {}.",
-                manifest.topic,
-                some_of(manifest.groups.keys().cloned())
-            );
-            self.add(
-                checkpoint.complete_ms.map_or(Kind::Missing, |_| Kind::Lag),
-                Part::Groups,
-                text,
-            );
-        }
-        if let Some(text) = &manifest.warning {
-            self.add(Kind::Unseen, Part::Records, text);
-        }
-        if !manifest.has_caught_up() {
-            let is_new =
-                checkpoint.complete_ms.is_some() && catalog.lacks.young_topics.contains(&manifest.topic);
-            let kind = if is_new || manifest.first_bytes.is_some() {
-                Kind::Lag
-            } else {
-                stage.shortfall()
-            };
-            let text = format!("The backup had only a part of {} by then.", manifest.topic);
-            self.add(kind, Part::Records, text);
-        }
+/// A topic that has once been complete only lags, as when it has just got a new partition. So does one
+/// that had no records at the complete time.
+pub(crate) fn judge_manifest(
+    judgement: &mut Judgement,
+    checkpoint: &Checkpoint,
+    catalog: &Catalog,
+    manifest: &Manifest,
+    stage: Stage,
+) {
+    let mut positions = manifest.groups.values().flat_map(|it| it.positions.values());
+    let awaits_positions = manifest.first_bytes.is_none() && positions.all(|it| it.0 == 0);
+    if (checkpoint.complete_ms.is_none() || awaits_positions) && !manifest.groups.is_empty() {
+        let text = format!(
+            "The backup had no committed offsets on {} yet, so these groups begin at its log start: {}.",
+            manifest.topic,
+            some_of(manifest.groups.keys().cloned())
+        );
+        judgement.add(
+            checkpoint.complete_ms.map_or(Kind::Missing, |_| Kind::Lag),
+            Part::Groups,
+            text,
+        );
+    }
+    if let Some(text) = &manifest.warning {
+        judgement.add(Kind::Unseen, Part::Records, text);
+    }
+    if !manifest.has_caught_up() {
+        let is_new = checkpoint.complete_ms.is_some() && catalog.lacks.young_topics.contains(&manifest.topic);
+        let kind = if is_new || manifest.first_bytes.is_some() {
+            Kind::Lag
+        } else {
+            stage.shortfall()
+        };
+        let text = format!("The backup had only a part of {} by then.", manifest.topic);
+        judgement.add(kind, Part::Records, text);
     }
 }
 
 #[cfg(test)]
 mod findings_test {
     use super::*;
-    use crate::backup::format::Partition;
+    use crate::format::Partition;
 
     #[test]
     fn lag_is_no_loss_once_the_backup_has_been_complete() {
@@ -142,7 +138,7 @@ mod findings_test {
             holdup: Some("a-0 waits.".to_owned()),
             ..Checkpoint::default()
         };
-        let judge = |it: &Checkpoint| Judgement::of_checkpoint(it, &Catalog::default(), &Wanted::ALL);
+        let judge = |it: &Checkpoint| judge_checkpoint(it, &Catalog::default(), &Wanted::ALL);
         assert!(!judge(&checkpoint).is_complete());
         checkpoint.complete_ms = Some(1);
         let mut judgement = judge(&checkpoint);
@@ -153,9 +149,21 @@ mod findings_test {
         };
         let mut with_new_topic = Catalog::default();
         with_new_topic.lacks.young_topics.insert(first_copy.topic.clone());
-        judgement.manifest(&checkpoint, &with_new_topic, &first_copy, Stage::Final);
+        judge_manifest(
+            &mut judgement,
+            &checkpoint,
+            &with_new_topic,
+            &first_copy,
+            Stage::Final,
+        );
         assert!(judgement.is_complete());
-        judgement.manifest(&checkpoint, &Catalog::default(), &first_copy, Stage::Final);
+        judge_manifest(
+            &mut judgement,
+            &checkpoint,
+            &Catalog::default(),
+            &first_copy,
+            Stage::Final,
+        );
         assert!(!judgement.is_complete());
     }
 
@@ -166,12 +174,12 @@ mod findings_test {
             ..Checkpoint::default()
         };
         let (mut catalog, mut manifest) = (Catalog::default(), Manifest::default());
-        assert!(!Judgement::of_checkpoint(&checkpoint, &catalog, &Wanted::ALL).is_complete());
+        assert!(!judge_checkpoint(&checkpoint, &catalog, &Wanted::ALL).is_complete());
         catalog.lacks.knows_groups = true;
-        let mut judgement = Judgement::of_checkpoint(&checkpoint, &catalog, &Wanted::ALL);
+        let mut judgement = judge_checkpoint(&checkpoint, &catalog, &Wanted::ALL);
         checkpoint.complete_ms = Some(1);
         manifest.groups.entry("billing".to_owned()).or_default();
-        judgement.manifest(&checkpoint, &catalog, &manifest, Stage::Final);
+        judge_manifest(&mut judgement, &checkpoint, &catalog, &manifest, Stage::Final);
         assert!(judgement.is_complete() && judgement.notes().concat().contains("billing"));
     }
 
@@ -182,7 +190,8 @@ mod findings_test {
             ..Manifest::default()
         };
         let mut judgement = Judgement::default();
-        judgement.manifest(
+        judge_manifest(
+            &mut judgement,
             &Checkpoint::default(),
             &Catalog::default(),
             &manifest,
@@ -199,7 +208,7 @@ mod findings_test {
         };
         let mut catalog = Catalog::default();
         catalog.lacks.expected_topics.insert("orders".to_owned(), None);
-        let judgement = Judgement::of_checkpoint(&checkpoint, &catalog, &Wanted::ALL);
+        let judgement = judge_checkpoint(&checkpoint, &catalog, &Wanted::ALL);
         assert!(judgement.is_complete());
         assert_eq!(judgement.notes(), ["orders is not copied yet."]);
     }
@@ -217,11 +226,7 @@ mod findings_test {
             .insert("a".to_owned(), "It is denied.".to_owned());
         catalog.lacks.groups = Some("A group is denied.".to_owned());
         catalog.lacks.unread_groups.insert("g".to_owned());
-        let losses = |wanted: &Wanted<'_>| {
-            Judgement::of_checkpoint(&checkpoint, &catalog, wanted)
-                .losses()
-                .len()
-        };
+        let losses = |wanted: &Wanted<'_>| judge_checkpoint(&checkpoint, &catalog, wanted).losses().len();
         assert_eq!(losses(&Wanted::ALL), 2);
         assert_eq!(
             losses(&Wanted {

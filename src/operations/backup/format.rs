@@ -9,12 +9,12 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::configs::Values;
-use crate::error::refuse;
-use crate::positions::{Group, GroupPositions};
-use crate::{MirrorError, MirrorResult};
 use kavka_buckets::StoreError;
 use kavka_concepts::TopicPartition;
+use kavka_copying::configs::Values;
+use kavka_copying::matching::LastBatch;
+use kavka_copying::positions::{Group, GroupPositions};
+use kavka_copying::{CopyError, CopyResult, refuse};
 
 pub const VERSION: u32 = 1;
 pub const LABEL_KEY: &str = "kavka-backup.json";
@@ -187,13 +187,6 @@ pub struct Partition {
     pub last_batch: Option<LastBatch>,
 }
 
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub struct LastBatch {
-    pub epoch: i32,
-    pub crc: u32,
-    pub timestamp: i64,
-}
-
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct GroupEntry {
     pub is_share_group: bool,
@@ -243,19 +236,19 @@ pub fn sha256(bytes: &[u8]) -> String {
         .collect()
 }
 
-pub fn damaged(key: &str, why: impl std::fmt::Display) -> MirrorError {
+pub fn damaged(key: &str, why: impl std::fmt::Display) -> CopyError {
     StoreError::Damaged(format!("the object {key:.200} is damaged: {why}")).into()
 }
 
-pub fn decode<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> MirrorResult<T> {
+pub fn decode<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> CopyResult<T> {
     serde_json::from_slice(bytes).map_err(|error| damaged(key, format!("{:.200}", error.to_string())))
 }
 
-pub fn encode(document: &impl Serialize) -> MirrorResult<String> {
-    serde_json::to_string(document).map_err(|error| MirrorError::Fatal(error.to_string()))
+pub fn encode(document: &impl Serialize) -> CopyResult<String> {
+    serde_json::to_string(document).map_err(|error| CopyError::Fatal(error.to_string()))
 }
 
-pub fn wrap(document: &impl Serialize) -> MirrorResult<String> {
+pub fn wrap(document: &impl Serialize) -> CopyResult<String> {
     let content = encode(document)?;
     let hash = sha256(content.as_bytes());
     Ok(format!(
@@ -263,10 +256,10 @@ pub fn wrap(document: &impl Serialize) -> MirrorResult<String> {
     ))
 }
 
-pub fn unwrap<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> MirrorResult<T> {
+pub fn unwrap<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> CopyResult<T> {
     let Version { version } = decode(key, bytes)?;
     if version != VERSION {
-        return Err(MirrorError::Fatal(format!(
+        return Err(CopyError::Fatal(format!(
             "The backup's {key} has the format version {version}, and this kavka knows only {VERSION}."
         )));
     }
@@ -322,7 +315,7 @@ impl<'a> Key<'a> {
 }
 
 impl Object {
-    pub fn parts(&self) -> MirrorResult<Key<'_>> {
+    pub fn parts(&self) -> CopyResult<Key<'_>> {
         match Key::parse(&self.key) {
             Some(key) if self.bytes <= key.bytes_max => Ok(key),
             Some(key) => Err(damaged(
@@ -340,7 +333,7 @@ impl Catalog {
         manifests.map(|it| it.bytes).fold(0, usize::saturating_add)
     }
 
-    pub fn check_size(&self) -> MirrorResult {
+    pub fn check_size(&self) -> CopyResult {
         if self.manifest_bytes() > MANIFESTS_BYTES_MAX {
             refuse!(
                 "The manifests of these topics have more than {} MiB, which is too much for one process.",
@@ -351,7 +344,7 @@ impl Catalog {
     }
 
     /// Fails above three quarters of a limit. The text has no present size, so that it is printed only once.
-    pub fn check_headroom(&self) -> MirrorResult {
+    pub fn check_headroom(&self) -> CopyResult {
         let is_near = |bytes: usize, limit: usize| bytes > limit / 4 * 3;
         let mut topics = self.topics.iter();
         if let Some((name, _)) = topics.find(|(_, it)| is_near(it.manifest.bytes, DOCUMENT_BYTES_MAX)) {

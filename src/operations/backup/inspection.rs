@@ -5,11 +5,11 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::Backup;
 use super::budgets::REQUESTS_AT_ONCE;
-use super::findings::Wanted;
+use super::findings::{Wanted, judge_checkpoint};
 use super::format::{Catalog, Checkpoint, Ending};
-use crate::MirrorResult;
-use crate::check::some_of;
-use crate::completeness::{Judgement, OnLoss};
+use kavka_copying::CopyResult;
+use kavka_copying::completeness::OnLoss;
+use kavka_copying::sentences::some_of;
 use kavka_shell::table::aligned;
 use kavka_shell::time::iso;
 use kavka_shell::units::counted;
@@ -39,11 +39,7 @@ impl Ending {
 
 impl Backup {
     /// Prints and returns the last `count` checkpoints up to a time.
-    pub fn list(
-        &self,
-        at_ms: Option<i64>,
-        count: usize,
-    ) -> LocalBoxFuture<'_, MirrorResult<Vec<Checkpoint>>> {
+    pub fn list(&self, at_ms: Option<i64>, count: usize) -> LocalBoxFuture<'_, CopyResult<Vec<Checkpoint>>> {
         Box::pin(async move {
             let timeline = self.timeline().await?;
             let last = self.checkpoint_at(&timeline, at_ms).await?;
@@ -92,7 +88,7 @@ impl Backup {
                 .iter()
                 .filter(|it| it.checkpoint >= timeline.newest.oldest);
             endings.rev().take(count).for_each(|it| self.say(it.advice()));
-            let judgement = Judgement::of_checkpoint(&last, &catalog, &Wanted::ALL);
+            let judgement = judge_checkpoint(&last, &catalog, &Wanted::ALL);
             judgement.conclude(OnLoss::Accept, &self.print_remark)?;
             if let Some(warning) = timeline.newest.last_copy_warning() {
                 self.remark(format!("Warning: {warning}"));

@@ -1,9 +1,11 @@
-//! `kavka backup` copies topics into a store of objects. docs/reference/backup/backup-format.md
-//! describes what it writes.
+//! `kavka backup` copies topics into a store of objects, and `kavka restore` brings them back.
+//! docs/reference/backup/backup-format.md describes what lies in the store. `copying/` has what both share
+//! with the mirror.
 //!
 //! ```text
 //! command         the command line
 //! recorder/       the process that writes a backup
+//! restore/        makes new topics from a backup
 //! inspection      lists the times
 //! verification    reads and checks all objects
 //! findings        what a checkpoint lacks (pure)
@@ -25,27 +27,28 @@
 //! objects only from the one before it. So an object that checkpoint 7 does not need, and whose number is at
 //! most 7, is never needed again. Deleting it is safe at any time, whatever other processes do.
 
-pub(crate) mod acls;
-pub(crate) mod budgets;
-pub(crate) mod command;
+mod acls;
+mod budgets;
+mod command;
 mod expiry;
-pub(crate) mod findings;
-pub(crate) mod format;
+mod findings;
+mod format;
 #[cfg(test)]
 mod fuzz_test;
 mod inspection;
 mod keeping;
 mod objects;
 mod recorder;
+mod restore;
 #[cfg(test)]
 mod round_trips_test;
-pub(crate) mod runs;
-pub(crate) mod schemas;
+mod runs;
+mod schemas;
 #[cfg(any(test, feature = "testing"))]
 pub mod test_support;
-pub(crate) mod timeline;
+mod timeline;
 mod verification;
-pub(crate) mod walk;
+mod walk;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,11 +56,15 @@ use std::time::Duration;
 pub use budgets::Budgets;
 pub use format::Checkpoint;
 pub use recorder::Recording;
+pub use restore::{Restoration, RestoredAcls};
 
-use crate::Print;
-use crate::check::some_of;
 use kavka_buckets::Bucket;
+use kavka_copying::Print;
+use kavka_copying::sentences::some_of;
 use kavka_io::clock::Clock;
+use kavka_shell::Tool;
+
+pub const TOOLS: &[Tool] = &[command::TOOL, restore::command::TOOL];
 
 /// Where a backup lies, and what all commands need to work on it.
 pub struct Backup {

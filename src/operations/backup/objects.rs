@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Backup;
 use super::budgets::UPLOAD_SHARE_MAX;
 use super::format::{self, CHECKPOINT_BYTES_MAX, LABEL_KEY, Manifest, Object, damaged};
-use crate::{MirrorError, MirrorResult};
 use kavka_buckets::{StoreError, StoreResult};
+use kavka_copying::{CopyError, CopyResult};
 
 /// A call gets five seconds more for each MiB.
 const CALL_SECONDS: u32 = 60;
@@ -27,13 +27,6 @@ async fn sha256(bytes: Bytes) -> StoreResult<String> {
 
 fn silence() -> StoreError {
     StoreError::Unavailable("the store has not answered in time".to_owned())
-}
-
-impl MirrorError {
-    /// True if an object of a backup is missing or damaged.
-    pub(crate) fn is_loss(&self) -> bool {
-        matches!(self, Self::Store(error) if error.is_loss())
-    }
 }
 
 impl Backup {
@@ -68,7 +61,7 @@ impl Backup {
         key: &'a str,
         bytes_max: usize,
         hash: Option<&'a str>,
-    ) -> LocalBoxFuture<'a, MirrorResult<Bytes>> {
+    ) -> LocalBoxFuture<'a, CopyResult<Bytes>> {
         Box::pin(async move {
             let (bucket, path) = (&self.bucket, &(self.prefix.clone() + key));
             let attempt = || -> BoxFuture<'_, _> {
@@ -89,23 +82,23 @@ impl Backup {
         })
     }
 
-    pub(super) async fn read(&self, object: &Object) -> MirrorResult<Bytes> {
+    pub(super) async fn read(&self, object: &Object) -> CopyResult<Bytes> {
         self.get(&object.key, object.bytes, Some(object.parts()?.sha256))
             .await
     }
 
-    pub(crate) async fn read_document<T: DeserializeOwned>(&self, object: &Object) -> MirrorResult<T> {
+    pub(crate) async fn read_document<T: DeserializeOwned>(&self, object: &Object) -> CopyResult<T> {
         format::decode(&object.key, &self.read(object).await?)
     }
 
-    pub(crate) async fn read_manifest(&self, topic: &str, object: &Object) -> MirrorResult<Manifest> {
+    pub(crate) async fn read_manifest(&self, topic: &str, object: &Object) -> CopyResult<Manifest> {
         match self.read_document::<Manifest>(object).await {
             Ok(it) if it.topic == topic && it.folder == object.parts()?.folder && it.is_sound() => Ok(it),
             Ok(_) => Err(damaged(
                 &object.key,
                 format!("it is not a valid manifest of {topic}"),
             )),
-            Err(MirrorError::Store(error)) if error.is_loss() => {
+            Err(CopyError::Store(error)) if error.is_loss() => {
                 Err(StoreError::Damaged(format!("{error}. It leads to all offsets of {topic}.")).into())
             }
             Err(error) => Err(error),
@@ -113,10 +106,10 @@ impl Backup {
     }
 
     /// Reads the label or a checkpoint.
-    pub(super) async fn read_wrapped<T: DeserializeOwned>(&self, key: &str) -> MirrorResult<T> {
+    pub(super) async fn read_wrapped<T: DeserializeOwned>(&self, key: &str) -> CopyResult<T> {
         let read = async || format::unwrap(key, &self.get(key, CHECKPOINT_BYTES_MAX, None).await?);
         match read().await {
-            Err(MirrorError::Store(StoreError::Damaged(_)) | MirrorError::Fatal(_)) => read().await,
+            Err(CopyError::Store(StoreError::Damaged(_)) | CopyError::Fatal(_)) => read().await,
             result => result,
         }
     }
@@ -128,14 +121,14 @@ impl Backup {
         number: u64,
         ending: &str,
         bytes: Bytes,
-    ) -> MirrorResult<Object> {
+    ) -> CopyResult<Object> {
         let key = format!("{folder}{number:012}-{}.{ending}", sha256(bytes.clone()).await?);
         let object = Object {
             key,
             bytes: bytes.len(),
         };
         if object.parts().is_err() {
-            return Err(MirrorError::Fatal(format!(
+            return Err(CopyError::Fatal(format!(
                 "{} would be too large to be read again. Split the topics among several backups.",
                 object.key
             )));
@@ -155,7 +148,7 @@ impl Backup {
     }
 
     /// An object that lands below an empty mount point is gone when the volume is back.
-    async fn check_mounted(&self) -> MirrorResult {
+    async fn check_mounted(&self) -> CopyResult {
         if !self.is_directory() {
             return Ok(());
         }
@@ -167,7 +160,7 @@ impl Backup {
         }
     }
 
-    pub(super) async fn replace(&self, key: &str, bytes: &Bytes) -> MirrorResult {
+    pub(super) async fn replace(&self, key: &str, bytes: &Bytes) -> CopyResult {
         let is_directory = self.is_directory();
         let (bucket, path) = (&self.bucket, &(self.prefix.clone() + key));
         let attempt = || -> BoxFuture<'_, _> {
@@ -193,14 +186,14 @@ impl Backup {
     }
 
     /// False if the key exists, which may be the work of an attempt whose answer was lost.
-    pub(super) async fn create_new(&self, key: &str, bytes: &Bytes) -> MirrorResult<bool> {
+    pub(super) async fn create_new(&self, key: &str, bytes: &Bytes) -> CopyResult<bool> {
         let path = self.prefix.clone() + key;
         Ok(self
             .call(0, &|| self.bucket.create_new(&path, bytes.clone()))
             .await?)
     }
 
-    pub(super) async fn delete(&self, keys: &[String]) -> MirrorResult {
+    pub(super) async fn delete(&self, keys: &[String]) -> CopyResult {
         let paths = Vec::from_iter(keys.iter().map(|key| self.prefix.clone() + key));
         Ok(self.call(0, &|| self.bucket.delete(&paths)).await?)
     }
@@ -209,12 +202,12 @@ impl Backup {
     pub(super) async fn visit_keys(
         &self,
         folder: &str,
-        mut visit: impl AsyncFnMut(&str) -> MirrorResult,
-    ) -> MirrorResult {
+        mut visit: impl AsyncFnMut(&str) -> CopyResult,
+    ) -> CopyResult {
         let mut first_failure = None;
         loop {
             match self.list_once(folder, &mut visit).await {
-                Err(MirrorError::Store(StoreError::Unavailable(_))) if self.may_retry(&mut first_failure) => {
+                Err(CopyError::Store(StoreError::Unavailable(_))) if self.may_retry(&mut first_failure) => {
                     sleep(self.second).await
                 }
                 result => return result,
@@ -222,11 +215,7 @@ impl Backup {
         }
     }
 
-    async fn list_once(
-        &self,
-        folder: &str,
-        visit: &mut impl AsyncFnMut(&str) -> MirrorResult,
-    ) -> MirrorResult {
+    async fn list_once(&self, folder: &str, visit: &mut impl AsyncFnMut(&str) -> CopyResult) -> CopyResult {
         let folder = self.prefix.clone() + folder;
         let mut paths = self.bucket.list(&folder);
         while let Some(path) = timeout(self.seconds(CALL_SECONDS), paths.next())

@@ -90,6 +90,6 @@ async fn listing_outlasts_a_short_outage_but_not_a_long_one() {
     let failed = backup(i32::MAX).checkpoint_numbers().await;
     assert!(matches!(
         failed,
-        Err(MirrorError::Store(StoreError::Unavailable(_)))
+        Err(CopyError::Store(StoreError::Unavailable(_)))
     ));
 }

@@ -15,8 +15,8 @@ use super::format::*;
 use super::objects::objects_test::backup_in;
 use super::runs::{Draft, Run};
 use super::walk::Walk;
-use crate::OnLoss;
 use kavka_buckets::{Bucket, StoreError, StoreResult, Upload};
+use kavka_copying::completeness::OnLoss;
 
 const TIMES: usize = 300;
 

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::format::{LastBatch, Span};
-use crate::batches::{Copies, check_batch};
+use super::format::Span;
+use kavka_copying::batches::{Copies, check_batch};
+use kavka_copying::matching::LastBatch;
 use kavka_record::{Batches, RecordError};
 
 const HEADER_BYTES: usize = 8;

@@ -18,12 +18,15 @@ use serde_json::{Value, json};
 use super::Backup;
 use super::format::{Key, sha256};
 use kavka_buckets::{Bucket, StoreError, StoreResult, Upload, is_plain_key, too_large};
+use kavka_copying::completeness::OnLoss;
 use kavka_io::clock::SystemClock;
-use kavka_record::Batches;
 use kavka_record::checksum::batch_crc;
-use kavka_record::record_batch::CRC_OFFSET;
+use kavka_record::{Batches, CRC_OFFSET};
 
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/golden/backup-1/store");
+const FOLDER: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../../tests/golden/backup-1/store"
+);
 const PREFIX: &str = "prod/";
 const EDITS_MAX: usize = 12;
 const NUMBERS: [i64; 8] = [-1, 0, 1, 255, 1 << 31, (1 << 62) - 1, i64::MAX, i64::MIN];
@@ -83,8 +86,7 @@ pub fn read_edited(mut input: &[u8]) -> String {
         .unwrap();
     let listed = runtime.block_on(backup.list(None, 10));
     let first_ms = listed.as_ref().map_or(0, |times| times[0].at_ms);
-    let verdicts =
-        [Some(first_ms), None].map(|at_ms| runtime.block_on(backup.verify(at_ms, crate::OnLoss::Fail)));
+    let verdicts = [Some(first_ms), None].map(|at_ms| runtime.block_on(backup.verify(at_ms, OnLoss::Fail)));
     format!("{}\n{:?}\n{verdicts:?}", said.take().join("\n"), listed.err())
 }
 

@@ -5,9 +5,8 @@
 
 use super::Backup;
 use super::format::{CHECKPOINTS, Checkpoint, LABEL_KEY, Label, checkpoint_key, checkpoint_number, damaged};
-use crate::error::refuse;
-use crate::{MirrorError, MirrorResult};
 use kavka_buckets::StoreError;
+use kavka_copying::{CopyError, CopyResult, refuse};
 use kavka_shell::time::iso;
 
 pub struct Timeline {
@@ -20,7 +19,7 @@ pub struct Timeline {
 
 impl Backup {
     /// The numbers of all checkpoints that exist, in rising order.
-    pub(super) async fn checkpoint_numbers(&self) -> MirrorResult<Vec<u64>> {
+    pub(super) async fn checkpoint_numbers(&self) -> CopyResult<Vec<u64>> {
         let mut numbers = std::collections::BTreeSet::new();
         self.visit_keys(CHECKPOINTS, async |key| {
             numbers.extend(checkpoint_number(key));
@@ -30,7 +29,7 @@ impl Backup {
         Ok(Vec::from_iter(numbers))
     }
 
-    pub(super) async fn read_checkpoint(&self, number: u64) -> MirrorResult<Checkpoint> {
+    pub(super) async fn read_checkpoint(&self, number: u64) -> CopyResult<Checkpoint> {
         let key = checkpoint_key(number);
         match self.read_wrapped::<Checkpoint>(&key).await? {
             it if it.number == number && it.oldest <= number => Ok(it),
@@ -40,7 +39,7 @@ impl Backup {
 
     /// Passes over damaged checkpoints with a warning, and takes those and the result off the end of
     /// `numbers`.
-    pub(crate) async fn last_readable(&self, numbers: &mut &[u64]) -> MirrorResult<Option<Checkpoint>> {
+    pub(crate) async fn last_readable(&self, numbers: &mut &[u64]) -> CopyResult<Option<Checkpoint>> {
         while let Some(number) = numbers.split_off_last() {
             match Box::pin(self.read_checkpoint(*number)).await {
                 Err(error) if error.is_loss() => {
@@ -52,7 +51,7 @@ impl Backup {
         Ok(None)
     }
 
-    pub(crate) async fn timeline(&self) -> MirrorResult<Timeline> {
+    pub(crate) async fn timeline(&self) -> CopyResult<Timeline> {
         let label = match self.read_wrapped::<Label>(LABEL_KEY).await {
             Err(error) if !error.is_loss() => return Err(error),
             label => label,
@@ -60,7 +59,7 @@ impl Backup {
         let mut numbers = self.checkpoint_numbers().await?;
         let newest = match (self.last_readable(&mut &numbers[..]).await?, &label) {
             (Some(newest), _) => newest,
-            (None, Err(MirrorError::Store(StoreError::Missing(_)))) => {
+            (None, Err(CopyError::Store(StoreError::Missing(_)))) => {
                 refuse!("There is no backup at {}.", self.url)
             }
             (None, _) => refuse!("The backup at {} has no checkpoint yet.", self.url),
@@ -75,7 +74,7 @@ impl Backup {
     }
 
     /// The last checkpoint that is not after `at_ms`.
-    pub(super) async fn search(&self, mut numbers: &[u64], at_ms: i64) -> MirrorResult<Option<Checkpoint>> {
+    pub(super) async fn search(&self, mut numbers: &[u64], at_ms: i64) -> CopyResult<Option<Checkpoint>> {
         let mut found = None;
         while !numbers.is_empty() {
             let (mut lower, upper) = numbers.split_at(numbers.len().div_ceil(2));
@@ -92,7 +91,7 @@ impl Backup {
         &self,
         timeline: &Timeline,
         at_ms: Option<i64>,
-    ) -> MirrorResult<Checkpoint> {
+    ) -> CopyResult<Checkpoint> {
         let Some(at_ms) = at_ms.filter(|at_ms| *at_ms < timeline.newest.at_ms) else {
             return Ok(timeline.newest.clone());
         };
@@ -118,7 +117,7 @@ impl Backup {
     }
 
     /// An object may be missing only because its time has just expired.
-    pub(crate) async fn has_expired(&self, number: u64) -> MirrorResult<bool> {
+    pub(crate) async fn has_expired(&self, number: u64) -> CopyResult<bool> {
         Ok(number < Box::pin(self.timeline()).await?.newest.oldest)
     }
 }

@@ -13,13 +13,12 @@ use tokio::time::Instant;
 use super::Backup;
 use super::acls::Acls;
 use super::budgets::{Budget, REQUESTS_AT_ONCE};
-use super::findings::Wanted;
+use super::findings::{Wanted, judge_checkpoint, judge_manifest};
 use super::format::{Catalog, Checkpoint, Object, Piece, checkpoint_key};
 use super::schemas::Schemas;
 use super::walk::Walk;
-use crate::MirrorResult;
-use crate::completeness::{Judgement, Kind, OnLoss, Part, Stage};
-use crate::error::refuse;
+use kavka_copying::completeness::{Judgement, Kind, OnLoss, Part, Stage};
+use kavka_copying::{CopyResult, refuse};
 use kavka_shell::units::{bytes, counted};
 
 /// The catalogs in memory have so many bytes, and so have the other documents.
@@ -48,9 +47,9 @@ struct Check<'a> {
 
 impl Backup {
     /// Judges what a restore of all topics would get.
-    async fn judge(&self, checkpoint: &Checkpoint) -> MirrorResult<Judgement> {
+    async fn judge(&self, checkpoint: &Checkpoint) -> CopyResult<Judgement> {
         let catalog: Catalog = self.read_document(&checkpoint.catalog).await?;
-        let mut judgement = Judgement::of_checkpoint(checkpoint, &catalog, &Wanted::ALL);
+        let mut judgement = judge_checkpoint(checkpoint, &catalog, &Wanted::ALL);
         let budget = Budget::new(DOCUMENT_BYTES);
         let reads = stream::iter(&catalog.topics).map(async |(name, it)| {
             let _share = budget.take(it.restorable().bytes).await;
@@ -58,7 +57,7 @@ impl Backup {
         });
         let mut reads = reads.buffer_unordered(REQUESTS_AT_ONCE);
         while let Some(manifest) = reads.try_next().await? {
-            judgement.manifest(checkpoint, &catalog, &manifest, Stage::Final);
+            judge_manifest(&mut judgement, checkpoint, &catalog, &manifest, Stage::Final);
         }
         if let Some(object) = &checkpoint.schemas {
             self.read_document::<Schemas>(object).await?.judge(&mut judgement);
@@ -71,7 +70,7 @@ impl Backup {
 
     /// Reads all that a restore of that time would read. Without a time it does so for each, but reads an
     /// object only once. The last of the times must also be complete.
-    pub fn verify(&self, at_ms: Option<i64>, on_loss: OnLoss) -> LocalBoxFuture<'_, MirrorResult> {
+    pub fn verify(&self, at_ms: Option<i64>, on_loss: OnLoss) -> LocalBoxFuture<'_, CopyResult> {
         Box::pin(async move {
             let timeline = self.timeline().await?;
             let last = self.checkpoint_at(&timeline, at_ms).await?;
@@ -108,7 +107,7 @@ impl Backup {
 
 impl Verification<'_> {
     /// Returns how many times it has checked. `expected` is the first number that should exist.
-    async fn check_all(&self, mut expected: u64, numbers: &[u64]) -> MirrorResult<usize> {
+    async fn check_all(&self, mut expected: u64, numbers: &[u64]) -> CopyResult<usize> {
         let (backup, mut checked_to) = (self.backup, None);
         let (mut oldest, mut count, mut fault_count) = (expected, 0, 0);
         for numbers in numbers.chunks(CHECKPOINTS_IN_A_ROUND) {
@@ -150,7 +149,7 @@ impl Verification<'_> {
         }
     }
 
-    async fn check(&self, number: u64, checked_to: Option<u64>) -> MirrorResult<Check<'_>> {
+    async fn check(&self, number: u64, checked_to: Option<u64>) -> CopyResult<Check<'_>> {
         let mut check = Check {
             run: self,
             number,
@@ -165,7 +164,7 @@ impl Verification<'_> {
 }
 
 impl Check<'_> {
-    fn note(&self, result: MirrorResult) -> MirrorResult {
+    fn note(&self, result: CopyResult) -> CopyResult {
         match result {
             Err(error) if error.is_loss() => self.faults.borrow_mut().push(error.to_string()),
             result => result?,
@@ -190,7 +189,7 @@ impl Check<'_> {
         true
     }
 
-    async fn read_document<T: DeserializeOwned>(&self, object: Option<Object>) -> MirrorResult {
+    async fn read_document<T: DeserializeOwned>(&self, object: Option<Object>) -> CopyResult {
         let Some(object) = object.filter(|it| self.takes(it)) else {
             return Ok(());
         };
@@ -198,7 +197,7 @@ impl Check<'_> {
         self.note(self.run.backup.read_document::<T>(&object).await.map(drop))
     }
 
-    async fn read_checkpoint(&self) -> MirrorResult {
+    async fn read_checkpoint(&self) -> CopyResult {
         let (run, checkpoint) = (self.run, self.run.backup.read_checkpoint(self.number).await?);
         self.read_document::<Acls>(checkpoint.acls).await?;
         self.read_document::<Schemas>(checkpoint.schemas).await?;
@@ -221,7 +220,7 @@ impl Check<'_> {
         checks.buffer_unordered(REQUESTS_AT_ONCE).try_collect().await
     }
 
-    async fn read_topic(&self, topic: &str, object: &Object) -> MirrorResult {
+    async fn read_topic(&self, topic: &str, object: &Object) -> CopyResult {
         let manifest = self.run.backup.read_manifest(topic, object).await?;
         let is_read = |piece: &Piece| self.takes(&piece.object);
         let mut walk = Walk::new(self.run.backup, &manifest, manifest.starts(), &is_read);

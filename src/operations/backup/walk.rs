@@ -13,8 +13,8 @@ use futures_util::stream::FuturesOrdered;
 use super::budgets::Share;
 use super::format::{Manifest, PIECES_IN_A_LIST, Piece, Span, damaged, joined};
 use super::{Backup, runs};
-use crate::batches::Copies;
-use crate::{MirrorError, MirrorResult};
+use kavka_copying::batches::Copies;
+use kavka_copying::{CopyError, CopyResult};
 
 const WAVE_BYTES: usize = 8 << 20;
 /// An object and each of its spans count as so many bytes more, which also bounds their number in a wave.
@@ -35,7 +35,7 @@ enum Entry {
     List(Piece, Vec<Span>),
     Damage(String, Vec<Span>),
     /// The walk ends here, but only after all that lies before.
-    Failure(MirrorError),
+    Failure(CopyError),
 }
 
 /// What objects in a row give to the partitions that need them, or why one object cannot.
@@ -130,7 +130,7 @@ impl<'a> Walk<'a> {
         Entry::Failure(kavka_buckets::StoreError::Damaged(text).into())
     }
 
-    pub(crate) async fn next(&mut self) -> MirrorResult<Option<Step<'a>>> {
+    pub(crate) async fn next(&mut self) -> CopyResult<Option<Step<'a>>> {
         Box::pin(self.open_lists()).await;
         if let Some(step) = Box::pin(self.read_wave()).await {
             return Ok(Some(step));
@@ -237,14 +237,14 @@ impl<'a> Walk<'a> {
         })
     }
 
-    fn unreadable(&self, error: MirrorError, spans: &[Span]) -> Entry {
+    fn unreadable(&self, error: CopyError, spans: &[Span]) -> Entry {
         match error.is_loss() {
             true => Entry::Damage(self.describe(&error, spans), spans.to_vec()),
             false => Entry::Failure(error),
         }
     }
 
-    fn describe(&self, error: &MirrorError, spans: &[Span]) -> String {
+    fn describe(&self, error: &CopyError, spans: &[Span]) -> String {
         let ranges = spans.iter().map(|it| {
             format!(
                 "{} to {} of {}-{}",

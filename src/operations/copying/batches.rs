@@ -13,17 +13,17 @@ use kavka_record::control_record::{
     ControlRecordType, EndTransactionMarker, control_batch, end_transaction_marker_of,
 };
 use kavka_record::reader::DECODED_SIZE_MAX;
-use kavka_record::record_batch::{CRC_OFFSET, DELETE_HORIZON_MASK, check_crc};
 use kavka_record::{
-    BatchBuilder, BatchHeader, BatchOptions, Batches, NO_TIMESTAMP, RECORD_BATCH_OVERHEAD, RecordError,
-    TimestampType, empty_batch, increment_sequence, records_of_bounded,
+    BatchBuilder, BatchHeader, BatchOptions, Batches, CRC_OFFSET, DELETE_HORIZON_MASK, NO_TIMESTAMP,
+    RECORD_BATCH_OVERHEAD, RecordError, TimestampType, check_crc, empty_batch, increment_sequence,
+    records_of_bounded,
 };
 
 /// By default a broker closes the connection at a request of 100 MiB, which would hold up other partitions.
 const BATCH_BYTES_MAX: usize = 90 << 20;
 
 #[derive(Debug, Default)]
-pub(crate) struct Copies {
+pub struct Copies {
     pub bytes: BytesMut,
     pub offsets: Range<i64>,
     /// The source's leader epochs, each with its first offset here.
@@ -37,7 +37,7 @@ pub(crate) fn is_foreign_control(header: &BatchHeader, batch: &Bytes) -> bool {
     header.is_control() && header.records_count > 0 && matches!(end_transaction_marker_of(batch), Ok(None))
 }
 
-pub(crate) fn check_batch(header: &BatchHeader, batch: &Bytes) -> Result<(), RecordError> {
+pub fn check_batch(header: &BatchHeader, batch: &Bytes) -> Result<(), RecordError> {
     check_crc(batch)?;
     if batch.len() > BATCH_BYTES_MAX {
         return Err(RecordError::InvalidBatch("it is larger than 90 MiB"));

@@ -1,7 +1,8 @@
 //! Tests the copies of batches, with the logs that Apache Kafka has written among others.
 
 use super::*;
-use kavka_record::{Compression, Record, batch_builder, crc_is_valid, records_of};
+use kavka_record::compression::Compression;
+use kavka_record::{Record, crc_is_valid, finish_batch, records_of};
 use kavka_test_support::seeds::run_seeds;
 
 fn headers(bytes: &[u8]) -> Vec<BatchHeader> {
@@ -138,7 +139,7 @@ fn mutated_batches_give_an_error_or_ascending_offsets() {
             bytes[at] = random.choice([0, 0x7f, 0xff, any]).unwrap();
         }
         let bytes = match BatchHeader::parse(&bytes) {
-            Ok(header) => batch_builder::finish(header, bytes).unwrap(),
+            Ok(header) => finish_batch(header, bytes).unwrap(),
             Err(_) => bytes.freeze(),
         };
         if let Ok(copies) = Copies::of(&bytes, random.i64(8..17)) {

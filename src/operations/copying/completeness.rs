@@ -7,8 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use crate::MirrorResult;
-use crate::error::refuse;
+use crate::{CopyResult, refuse};
 use kavka_cluster_client::mirror_state::Phase;
 use kavka_concepts::TopicPartition;
 use kavka_io::switches::{Rule, is_off};
@@ -17,7 +16,7 @@ use kavka_io::switches::{Rule, is_off};
 const NAMED_MAX: usize = 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Part {
+pub enum Part {
     Topics,
     Records,
     Configs,
@@ -27,7 +26,7 @@ pub(crate) enum Part {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// The source has it and the copy does not, and waiting will not change that.
     Missing,
     /// The user chose it, but it cannot be copied.
@@ -57,7 +56,7 @@ impl Kind {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub enum Stage {
     /// The copy goes on, so what it lacks at its end is lag.
     Growing,
     /// Nothing more will be copied.
@@ -83,7 +82,7 @@ pub enum OnLoss {
 
 /// How the user makes a topic complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Cure {
+pub enum Cure {
     Run,
     Mark,
     Recopy,
@@ -102,7 +101,7 @@ impl Cure {
 
 /// What has become of a topic that the user chose, unless it is simply being copied.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum TopicFate {
+pub enum TopicFate {
     NotBegun,
     LeftOut(String),
     Stopped(String),
@@ -112,7 +111,7 @@ pub(crate) enum TopicFate {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Judgement {
+pub struct Judgement {
     findings: BTreeMap<(Kind, Part), BTreeSet<String>>,
     /// The topics that need each cure.
     cures: BTreeMap<Cure, BTreeSet<String>>,
@@ -123,7 +122,7 @@ fn offsets_in(range: &Range<i64>) -> String {
 }
 
 /// The offsets that the source still has, and that lie before the start of the copy's log.
-pub(crate) fn lacking_beginning(source: &Range<i64>, copy: &Range<i64>) -> Option<Range<i64>> {
+pub fn lacking_beginning(source: &Range<i64>, copy: &Range<i64>) -> Option<Range<i64>> {
     let lacking = source.start..copy.start.min(source.end);
     (!lacking.is_empty() && !is_off(Rule::JudgeLogStarts)).then_some(lacking)
 }
@@ -202,7 +201,7 @@ impl Judgement {
     }
 
     /// Notes that a part could not be compared, if `result` is an error. `what` is such as "The ACLs".
-    pub fn seen<T>(&mut self, part: Part, what: &str, result: MirrorResult<T>) -> Option<T> {
+    pub fn seen<T>(&mut self, part: Part, what: &str, result: CopyResult<T>) -> Option<T> {
         let note = |error| {
             self.add(
                 Kind::Unseen,
@@ -266,7 +265,7 @@ impl Judgement {
     }
 
     /// Names the findings through `remark`, which prints to stderr, and fails at a loss that is not accepted.
-    pub fn conclude(&self, on_loss: OnLoss, remark: &dyn Fn(&str)) -> MirrorResult {
+    pub fn conclude(&self, on_loss: OnLoss, remark: &dyn Fn(&str)) -> CopyResult {
         for note in self.notes() {
             remark(&format!("Note: {note}"));
         }
@@ -288,13 +287,13 @@ mod completeness_test {
     use std::cell::RefCell;
 
     use super::*;
-    use crate::MirrorError;
+    use crate::CopyError;
 
     fn kinds(judgement: &Judgement) -> Vec<Kind> {
         judgement.findings.keys().map(|it| it.0).collect()
     }
 
-    fn concluded(judgement: &Judgement, on_loss: OnLoss) -> (MirrorResult, Vec<String>) {
+    fn concluded(judgement: &Judgement, on_loss: OnLoss) -> (CopyResult, Vec<String>) {
         let lines = RefCell::new(Vec::new());
         let result = judgement.conclude(on_loss, &|line| lines.borrow_mut().push(line.to_owned()));
         (result, lines.into_inner())
@@ -352,7 +351,7 @@ mod completeness_test {
         }
         let (result, lines) = concluded(&judgement, OnLoss::Fail);
         assert_eq!((result, lines.len()), (Ok(()), 4));
-        judgement.seen::<()>(Part::Acls, "The ACLs", Err(MirrorError::Refused("No.".into())));
+        judgement.seen::<()>(Part::Acls, "The ACLs", Err(CopyError::Refused("No.".into())));
         let error = concluded(&judgement, OnLoss::Fail).0.unwrap_err();
         assert!(error.to_string().contains("--accept-loss"));
         let (result, lines) = concluded(&judgement, OnLoss::Accept);

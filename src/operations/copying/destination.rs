@@ -8,9 +8,8 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::configs::{Values, is_marked, is_protection, is_refusal};
-use crate::error::{At, refuse};
 use crate::reading::{Place, about};
-use crate::{MirrorError, MirrorResult};
+use crate::{At, CopyError, CopyResult, refuse};
 use kavka_cluster_client::admin::configs::ConfigChange;
 use kavka_cluster_client::admin::copies::CopySupport;
 use kavka_cluster_client::{
@@ -23,28 +22,28 @@ use kavka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kavka_shell::units::listed;
 
 /// A fail-over may take so many seconds.
-pub(crate) const FAIL_OVER_SECONDS: u32 = 30;
+pub const FAIL_OVER_SECONDS: u32 = 30;
 
 /// Why a step has failed for some topics, by their names.
-pub(crate) type Failures = BTreeMap<String, MirrorError>;
+pub type Failures = BTreeMap<String, CopyError>;
 
 /// What has not succeeded of a change of configs.
 #[derive(Default)]
-pub(crate) struct Unset {
+pub struct Unset {
     /// The topics and keys whose values the destination does not take.
     pub refused: Vec<(String, String, ClusterError)>,
     pub failures: Failures,
 }
 
-pub(crate) fn may_pass(error: &MirrorError) -> bool {
-    matches!(error, MirrorError::Source(it) | MirrorError::Destination(it) if it.code().is_retriable())
+pub fn may_pass(error: &CopyError) -> bool {
+    matches!(error, CopyError::Source(it) | CopyError::Destination(it) if it.code().is_retriable())
 }
 
-pub(crate) fn first_of(failures: Failures) -> MirrorResult {
+pub fn first_of(failures: Failures) -> CopyResult {
     failures.into_values().next().map_or(Ok(()), Err)
 }
 
-pub(crate) struct Destination {
+pub struct Destination {
     pub cluster: Cluster,
     pub second: Duration,
 }
@@ -59,7 +58,7 @@ impl Deref for Destination {
 
 impl Destination {
     /// Returns the brokers.
-    pub async fn check_takes_copies(&self) -> MirrorResult<Vec<Node>> {
+    pub async fn check_takes_copies(&self) -> CopyResult<Vec<Node>> {
         let brokers = self.cluster.nodes().await.at_destination()?;
         let answers = join_all(brokers.iter().map(|broker| self.cluster.copy_support(broker.id))).await;
         let with = |support| {
@@ -97,7 +96,7 @@ impl Destination {
         &self,
         leader: i32,
         appends: &[(TopicPartition, CopyAppend)],
-    ) -> MirrorResult<ByPartition<CopyAnswer>> {
+    ) -> CopyResult<ByPartition<CopyAnswer>> {
         let (answers, throttle) = Box::pin(self.cluster.copy_append(leader, appends, self.second * 2))
             .await
             .at_destination()?;
@@ -112,7 +111,7 @@ impl Destination {
         &self,
         copy: &Metadata,
         names: &[TopicPartition],
-    ) -> MirrorResult<ByPartition<CopyAnswer>> {
+    ) -> CopyResult<ByPartition<CopyAnswer>> {
         self.append_to_each(copy, names, &|place| CopyAppend::for_ticket(place.topic_id))
             .await
     }
@@ -122,7 +121,7 @@ impl Destination {
         copy: &Metadata,
         names: &[TopicPartition],
         append: &dyn Fn(&Place) -> CopyAppend,
-    ) -> MirrorResult<ByPartition<CopyAnswer>> {
+    ) -> CopyResult<ByPartition<CopyAnswer>> {
         let (mut by_leader, mut answers) = (BTreeMap::<_, Vec<_>>::new(), ByPartition::new());
         for name in names {
             match Place::of(copy, name) {
@@ -138,7 +137,7 @@ impl Destination {
             .map(|(leader, appends)| self.copy_append(*leader, appends));
         for (taken, appends) in join_all(calls).await.into_iter().zip(by_leader.values()) {
             match taken {
-                Err(MirrorError::Destination(error)) => {
+                Err(CopyError::Destination(error)) => {
                     answers.extend(appends.iter().map(|(name, _)| (name.clone(), Err(error.clone()))))
                 }
                 taken => answers.extend(taken?),
@@ -180,7 +179,7 @@ impl Destination {
     }
 
     /// Returns the topics that keep their marks.
-    pub async fn delete_marks(&self, names: &[String]) -> MirrorResult<Failures> {
+    pub(crate) async fn delete_marks(&self, names: &[String]) -> CopyResult<Failures> {
         let removal = |name: &String| {
             (
                 ConfigResource::topic(name),
@@ -192,14 +191,14 @@ impl Destination {
             .at_destination()?;
         let failures = results.into_iter().filter_map(|(topic, result)| {
             let error = about(&topic.name, &result.err()?);
-            Some((topic.name.to_string(), MirrorError::Destination(error)))
+            Some((topic.name.to_string(), CopyError::Destination(error)))
         });
         Ok(failures.collect())
     }
 
     /// Sets the configs of topics. A value that is refused holds up no other, except the mark on a protected
     /// topic: that topic would get the retention of a copy, and could not return to its own.
-    pub async fn set_configs(&self, wanted: &BTreeMap<String, Values>) -> MirrorResult<Unset> {
+    pub async fn set_configs(&self, wanted: &BTreeMap<String, Values>) -> CopyResult<Unset> {
         let attempt = async |is_wanted: &dyn Fn(&str, &str) -> bool| {
             let mut changes = BTreeMap::<_, Vec<_>>::new();
             for (name, values) in wanted {
@@ -217,7 +216,7 @@ impl Destination {
             let errors = results
                 .into_iter()
                 .filter_map(|(topic, it)| Some((topic.name.to_string(), it.err()?)));
-            MirrorResult::Ok(errors.partition::<BTreeMap<_, _>, _>(|(name, error)| {
+            CopyResult::Ok(errors.partition::<BTreeMap<_, _>, _>(|(name, error)| {
                 is_refusal(error) && !(is_protection(error) && wanted.get(name).is_some_and(is_marked))
             }))
         };
@@ -232,14 +231,14 @@ impl Destination {
             errors.extend(more);
         }
         for (name, error) in errors {
-            let error = MirrorError::Destination(about(&name, &error));
+            let error = CopyError::Destination(about(&name, &error));
             unset.failures.insert(name, error);
         }
         Ok(unset)
     }
 
     /// Repeats a step for as long as a fail-over may take.
-    pub async fn persist<T>(&self, step: impl AsyncFn() -> MirrorResult<T>) -> MirrorResult<T> {
+    pub async fn persist<T>(&self, step: impl AsyncFn() -> CopyResult<T>) -> CopyResult<T> {
         let whole = async || step().await.map(|done| (done, Failures::new()));
         Ok(self.persist_by_topic(whole).await?.0)
     }
@@ -247,8 +246,8 @@ impl Destination {
     /// Like `persist`, for a step that can fail for single topics. Returns the failures that remain.
     pub async fn persist_by_topic<T>(
         &self,
-        mut step: impl AsyncFnMut() -> MirrorResult<(T, Failures)>,
-    ) -> MirrorResult<(T, Failures)> {
+        mut step: impl AsyncFnMut() -> CopyResult<(T, Failures)>,
+    ) -> CopyResult<(T, Failures)> {
         let began = Instant::now();
         loop {
             let result = step().await;

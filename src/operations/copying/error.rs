@@ -1,13 +1,13 @@
-//! Why a step of the mirror has failed. Pure.
+//! Why a step of a mirror, a backup or a restore has failed. Pure.
 
 use kavka_buckets::StoreError;
 use kavka_cluster_client::{ClusterError, ClusterResult};
 use kavka_protocol::ErrorCode;
 
-pub type MirrorResult<T = ()> = Result<T, MirrorError>;
+pub type CopyResult<T = ()> = Result<T, CopyError>;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum MirrorError {
+pub enum CopyError {
     #[error("At the source: {0}")]
     Source(ClusterError),
     #[error("At the destination: {0}")]
@@ -26,9 +26,14 @@ pub enum MirrorError {
     Fatal(String),
 }
 
-impl MirrorError {
+impl CopyError {
+    /// True if an object of a backup is missing or damaged.
+    pub fn is_loss(&self) -> bool {
+        matches!(self, Self::Store(error) if error.is_loss())
+    }
+
     /// True if a cluster denies a right, which no waiting cures.
-    pub(crate) fn is_denial(&self) -> bool {
+    pub fn is_denial(&self) -> bool {
         let codes = [
             ErrorCode::TopicAuthorizationFailed,
             ErrorCode::GroupAuthorizationFailed,
@@ -37,12 +42,12 @@ impl MirrorError {
     }
 
     /// True if the source's brokers disagree, as `reading::confirmation` reports it.
-    pub(crate) fn is_disagreement(&self) -> bool {
+    pub fn is_disagreement(&self) -> bool {
         matches!(self, Self::Source(it) if it.code() == ErrorCode::LeaderNotAvailable)
     }
 
     /// True if the topic was deleted at the source, or is so new that the broker has not heard of it.
-    pub(crate) fn is_unknown_topic(&self) -> bool {
+    pub fn is_unknown_topic(&self) -> bool {
         let codes = [
             ErrorCode::UnknownTopicOrPartition,
             ErrorCode::UnknownTopicId,
@@ -53,31 +58,31 @@ impl MirrorError {
 }
 
 /// Says which cluster an error comes from.
-pub(crate) trait At<T> {
-    fn at_source(self) -> MirrorResult<T>;
-    fn at_destination(self) -> MirrorResult<T>;
+pub trait At<T> {
+    fn at_source(self) -> CopyResult<T>;
+    fn at_destination(self) -> CopyResult<T>;
 }
 
 impl<T> At<T> for ClusterResult<T> {
-    fn at_source(self) -> MirrorResult<T> {
-        self.map_err(MirrorError::Source)
+    fn at_source(self) -> CopyResult<T> {
+        self.map_err(CopyError::Source)
     }
 
-    fn at_destination(self) -> MirrorResult<T> {
-        self.map_err(MirrorError::Destination)
+    fn at_destination(self) -> CopyResult<T> {
+        self.map_err(CopyError::Destination)
     }
 }
 
+#[macro_export]
 macro_rules! refuse {
     ($($message:tt)*) => {
-        return Err($crate::MirrorError::Refused(format!($($message)*)))
+        return Err($crate::CopyError::Refused(format!($($message)*)))
     };
 }
-pub(crate) use refuse;
 
+#[macro_export]
 macro_rules! stop {
     ($($message:tt)*) => {
-        return Err($crate::MirrorError::Stop(format!($($message)*)))
+        return Err($crate::CopyError::Stop(format!($($message)*)))
     };
 }
-pub(crate) use stop;

@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use tokio::time::sleep;
 
-use crate::{MirrorError, MirrorResult};
+use crate::{CopyError, CopyResult};
 
-pub(crate) struct Jobs<'p> {
+pub struct Jobs<'p> {
     /// It is "mirror" or "backup".
     owner: &'static str,
     second: Duration,
@@ -32,13 +32,13 @@ impl<'p> Jobs<'p> {
         &'a self,
         job: &'a str,
         seconds: u32,
-        mut step: impl AsyncFnMut() -> MirrorResult + 'a,
-    ) -> LocalBoxFuture<'a, MirrorError> {
+        mut step: impl AsyncFnMut() -> CopyResult + 'a,
+    ) -> LocalBoxFuture<'a, CopyError> {
         Box::pin(async move {
             let mut has_failed = false;
             loop {
                 match step().await {
-                    Err(error @ MirrorError::Fatal(_)) => return error,
+                    Err(error @ CopyError::Fatal(_)) => return error,
                     // One failure is normal while a leader moves.
                     Err(_) if !has_failed => {
                         has_failed = true;
@@ -55,7 +55,7 @@ impl<'p> Jobs<'p> {
         })
     }
 
-    pub fn note(&self, job: &str, result: MirrorResult) {
+    pub fn note(&self, job: &str, result: CopyResult) {
         let mut failures = self.failures.borrow_mut();
         match result {
             Ok(()) if failures.remove(job).is_some() => {

@@ -11,14 +11,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join, join_all};
 use futures_util::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::backup::format::LastBatch;
-use crate::error::{At, refuse, stop};
 use crate::reading::records::{Content, RecordWalk};
 use crate::reading::session::{fetch_alone, fetch_together};
 use crate::reading::{Place, answer_for, epoch_ends, silence, some_offsets};
-use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
+use crate::{At, CopyError, CopyResult, SIDE_BY_SIDE, refuse, stop};
 use kavka_cluster_client::mirror_state::CopyEnd;
 use kavka_cluster_client::{Cluster, ClusterResult};
 use kavka_concepts::TopicPartition;
@@ -35,8 +34,16 @@ const BATCHES_AT_ONCE: [usize; 2] = [64, 8];
 /// So many of the source's records are looked for in a copy whose last record cannot be compared.
 const EARLIER_RECORDS_MAX: usize = 32;
 
+/// A backup stores this in its manifests, so the names of the fields are part of its format.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct LastBatch {
+    pub epoch: i32,
+    pub crc: u32,
+    pub timestamp: i64,
+}
+
 /// The end of a copy.
-pub(crate) struct Tail<'a> {
+pub struct Tail<'a> {
     pub source: Place,
     pub copy: LastCopied<'a>,
     pub end: i64,
@@ -50,18 +57,18 @@ pub(crate) struct Tail<'a> {
 }
 
 /// What the source's last record is compared with.
-pub(crate) enum LastCopied<'a> {
+pub enum LastCopied<'a> {
     At(&'a Cluster, Place),
     /// A backup that ends in a gap has no last batch.
     Stored(&'a dyn StoredLogs, Option<LastBatch>),
 }
 
-pub(crate) trait StoredLogs {
+pub trait StoredLogs {
     fn batches_from<'a>(
         &'a self,
         name: &'a TopicPartition,
         offset: i64,
-    ) -> LocalBoxFuture<'a, MirrorResult<Bytes>>;
+    ) -> LocalBoxFuture<'a, CopyResult<Bytes>>;
 }
 
 /// What the source's leader epochs say of the copy's last batch, if they do not prove it lost.
@@ -72,10 +79,10 @@ enum Epochs {
     Differ,
 }
 
-pub(crate) type Verdicts = BTreeMap<TopicPartition, MirrorResult>;
+pub(crate) type Verdicts = BTreeMap<TopicPartition, CopyResult>;
 type Batch = (BatchHeader, Bytes);
 
-pub(crate) fn end_of(answer: &CopyAnswer) -> CopyEnd {
+pub fn end_of(answer: &CopyAnswer) -> CopyEnd {
     CopyEnd {
         offset: answer.log_end,
         epoch: if answer.last_epoch < 0 {
@@ -87,7 +94,7 @@ pub(crate) fn end_of(answer: &CopyAnswer) -> CopyEnd {
 }
 
 /// A tail that the source does not have gets the error `Stop`.
-pub(crate) async fn match_tails(source: &Cluster, tails: &[Tail<'_>]) -> Verdicts {
+pub async fn match_tails(source: &Cluster, tails: &[Tail<'_>]) -> Verdicts {
     match_tails_within(source, tails, Duration::MAX, SIDE_BY_SIDE).await
 }
 
@@ -142,7 +149,7 @@ pub(crate) async fn match_tails_within(
 async fn ask_for_epochs<'t>(
     source: &Cluster,
     tails: &'t [Tail<'t>],
-) -> Vec<(&'t Tail<'t>, MirrorResult<Epochs>)> {
+) -> Vec<(&'t Tail<'t>, CopyResult<Epochs>)> {
     let tails = tails
         .iter()
         .filter(|it| it.end > 0 && !is_off(Rule::MatchCopiedEnd));
@@ -165,7 +172,7 @@ async fn ask_for_epochs<'t>(
     judged.collect()
 }
 
-fn judge_epochs(tail: &Tail<'_>, epoch_end: ClusterResult<(i32, i64)>) -> MirrorResult<Epochs> {
+fn judge_epochs(tail: &Tail<'_>, epoch_end: ClusterResult<(i32, i64)>) -> CopyResult<Epochs> {
     // Before Kafka 2.3, only brokers may ask.
     let unanswerable = [
         ErrorCode::ClusterAuthorizationFailed,
@@ -275,7 +282,7 @@ impl LastCopied<'_> {
 }
 
 impl Tail<'_> {
-    async fn copied_record(&self, offset: i64) -> MirrorResult<Option<Content>> {
+    async fn copied_record(&self, offset: i64) -> CopyResult<Option<Content>> {
         let name = &self.source.name;
         match &self.copy {
             LastCopied::At(cluster, place) => {
@@ -295,10 +302,10 @@ impl Tail<'_> {
     }
 }
 
-async fn match_tail(source: &Cluster, tail: &Tail<'_>, epochs: Epochs) -> MirrorResult {
+async fn match_tail(source: &Cluster, tail: &Tail<'_>, epochs: Epochs) -> CopyResult {
     let has_it = match has_last_record(source, tail).await {
         // The batch cannot be opened, as when it inflates too far. It would hold up the partition for ever.
-        Err(MirrorError::Source(error)) if error.code() == ErrorCode::InvalidRecord => None,
+        Err(CopyError::Source(error)) if error.code() == ErrorCode::InvalidRecord => None,
         has_it => has_it?,
     };
     if !has_it.unwrap_or(epochs != Epochs::Differ) {
@@ -317,7 +324,7 @@ async fn match_tail(source: &Cluster, tail: &Tail<'_>, epochs: Epochs) -> Mirror
 }
 
 /// Returns `None` if retention or compaction has left nothing to compare, so that the epochs must decide.
-async fn has_last_record(source: &Cluster, tail: &Tail<'_>) -> MirrorResult<Option<bool>> {
+async fn has_last_record(source: &Cluster, tail: &Tail<'_>) -> CopyResult<Option<bool>> {
     let (name, last) = (&tail.source.name, tail.end - 1);
     let (start, high_watermark) = match fetch_alone(source, &tail.source, tail.end, 1, Duration::ZERO).await {
         Err(error) if error.code() == ErrorCode::OffsetOutOfRange => {
@@ -360,7 +367,7 @@ async fn has_last_record(source: &Cluster, tail: &Tail<'_>) -> MirrorResult<Opti
 }
 
 /// Compares the last of these offsets that compaction has left on both sides.
-async fn differs_earlier(source: &Cluster, tail: &Tail<'_>, mut offsets: Range<i64>) -> MirrorResult<bool> {
+async fn differs_earlier(source: &Cluster, tail: &Tail<'_>, mut offsets: Range<i64>) -> CopyResult<bool> {
     for _ in 0..EARLIER_RECORDS_MAX {
         let Some(earlier) = last_record(source, &tail.source, offsets.clone())
             .await

@@ -12,8 +12,7 @@ use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 use crate::acls::guards::CURE_OF_LOCKOUT;
-use crate::error::At;
-use crate::{MirrorError, MirrorResult};
+use crate::{At, CopyError, CopyResult};
 use kavka_cluster_client::admin::topics::NewTopic;
 use kavka_cluster_client::mirror_state::{Change, STATE_TOPIC, State, read_changes};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
@@ -33,7 +32,7 @@ const CONFIGS: [(&str, &str); 6] = [
     ("unclean.leader.election.enable", "false"),
 ];
 
-pub(crate) struct Store {
+pub struct Store {
     cluster: Cluster,
     clock: Arc<dyn Clock>,
     state: RefCell<State>,
@@ -83,7 +82,7 @@ impl Store {
         self.owner.get_or_init(|| (mirror.to_owned(), owner));
     }
 
-    pub async fn create_if_absent(&self, replication_factor: Option<i16>) -> MirrorResult {
+    pub async fn create_if_absent(&self, replication_factor: Option<i16>) -> CopyResult {
         self.refresh().await?;
         if self.home.get().is_some() {
             return Ok(());
@@ -109,15 +108,15 @@ impl Store {
     }
 
     /// Reads what others have written.
-    pub fn refresh(&self) -> LocalBoxFuture<'_, MirrorResult> {
+    pub fn refresh(&self) -> LocalBoxFuture<'_, CopyResult> {
         Box::pin(async move {
             let mut retry = self.cluster.retry();
             loop {
                 match self.read_once().await {
-                    Err(MirrorError::Destination(error)) if may_pass(&error) => {
+                    Err(CopyError::Destination(error)) if may_pass(&error) => {
                         retry.pause(&error).await.map_err(about_state).at_destination()?
                     }
-                    Err(MirrorError::Destination(error @ ClusterError::Api(_))) => {
+                    Err(CopyError::Destination(error @ ClusterError::Api(_))) => {
                         return Err(about_state(error)).at_destination();
                     }
                     read => return read,
@@ -126,7 +125,7 @@ impl Store {
         })
     }
 
-    async fn read_once(&self) -> MirrorResult {
+    async fn read_once(&self) -> CopyResult {
         let from = self.state().next_offset;
         let mut apply =
             |offset, key: &[u8], value: Option<&[u8]>| self.state.borrow_mut().apply(offset, key, value);
@@ -141,10 +140,10 @@ impl Store {
         self.leader_epoch.update(|known| known.max(epoch));
         // A deposed leader that is cut off from its controller still answers, with an end that is too low.
         if end < from && epoch < self.leader_epoch.get() && !is_made_anew {
-            return Err(MirrorError::Destination(ErrorCode::NotLeaderOrFollower.into()));
+            return Err(CopyError::Destination(ErrorCode::NotLeaderOrFollower.into()));
         }
         if end < from || is_made_anew {
-            return Err(MirrorError::Fatal(format!(
+            return Err(CopyError::Fatal(format!(
                 "{STATE_TOPIC} has lost records. Start the command again."
             )));
         }
@@ -165,8 +164,8 @@ impl Store {
     /// meanwhile, and may then find its own changes made. If it returns none, it may have seen an old state.
     pub fn update<'a>(
         &'a self,
-        decide: &'a dyn Fn(&State) -> MirrorResult<Vec<Change>>,
-    ) -> LocalBoxFuture<'a, MirrorResult> {
+        decide: &'a dyn Fn(&State) -> CopyResult<Vec<Change>>,
+    ) -> LocalBoxFuture<'a, CopyResult> {
         Box::pin(async move {
             let mut retry = self.cluster.retry();
             let _permit = self.writes_in_flight.acquire().await;
@@ -187,10 +186,10 @@ impl Store {
         })
     }
 
-    fn check_owner(&self) -> MirrorResult {
+    fn check_owner(&self) -> CopyResult {
         match self.owner.get() {
             Some((name, owner)) if self.state().mirrors.get(name).map(|it| it.owner) != Some(*owner) => {
-                Err(MirrorError::Fatal(format!(
+                Err(CopyError::Fatal(format!(
                     "Another process has taken over the mirror {name}, so this one ends."
                 )))
             }

@@ -8,21 +8,21 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
-use crate::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate};
-use crate::configs::{COPIED_KEYS, TOPICS_AT_ONCE, TopicConfigs, Values, is_refusal};
+use crate::Mirror;
 use crate::cut_over::reversal::{Relation, relation};
-use crate::destination::Failures;
-use crate::error::{At, refuse};
-use crate::fitness::sizes_on_disk;
-use crate::positions::{self, Group, TopicIds};
-use crate::reading::session::fetch_alone;
-use crate::reading::vanished::Vanished;
-use crate::reading::{Place, answer_for, partitions_of};
-use crate::survey::{Survey, spans};
-use crate::{Mirror, MirrorError, MirrorResult, SIDE_BY_SIDE};
+use crate::survey::Survey;
 use kavka_cluster_client::mirror_state::{Phase, State};
 use kavka_cluster_client::{ByPartition, Cluster, Metadata, Route};
 use kavka_concepts::ConfigResource;
+use kavka_copying::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate};
+use kavka_copying::configs::{COPIED_KEYS, TOPICS_AT_ONCE, TopicConfigs, Values, is_refusal};
+use kavka_copying::destination::Failures;
+use kavka_copying::disks::sizes_on_disk;
+use kavka_copying::positions::{Group, TopicIds};
+use kavka_copying::reading::session::fetch_alone;
+use kavka_copying::reading::vanished::Vanished;
+use kavka_copying::reading::{Place, answer_for, partitions_of, spans};
+use kavka_copying::{At, CopyError, CopyResult, SIDE_BY_SIDE, positions, refuse};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::DescribeClusterRequest;
 use kavka_record::Batches;
@@ -39,16 +39,6 @@ pub(crate) struct Remarks {
     /// These tell what a copy will be like, on stdout.
     pub notes: Vec<String>,
     pub judgement: Judgement,
-}
-
-/// Lists the first names, and counts the others.
-pub(crate) fn some_of(names: impl IntoIterator<Item = String>) -> String {
-    let mut names = names.into_iter();
-    let first = Vec::from_iter(names.by_ref().take(20)).join(", ");
-    match names.count() {
-        0 => first,
-        more => format!("{first} and {more} more"),
-    }
 }
 
 #[derive(Default)]
@@ -71,7 +61,7 @@ async fn topic_sizes(cluster: &Cluster, metadata: &Metadata) -> BTreeMap<String,
 }
 
 impl Mirror {
-    pub fn check(&self) -> LocalBoxFuture<'_, MirrorResult> {
+    pub fn check(&self) -> LocalBoxFuture<'_, CopyResult> {
         Box::pin(async move {
             let source_id = self.check_clusters().await?;
             let confirmed = self.confirm_leaders().await;
@@ -130,7 +120,7 @@ impl Mirror {
         })
     }
 
-    fn conclude_check(&self, remarks: &Remarks, lack_of_room: Option<String>) -> MirrorResult {
+    fn conclude_check(&self, remarks: &Remarks, lack_of_room: Option<String>) -> CopyResult {
         remarks
             .notes
             .iter()
@@ -171,7 +161,7 @@ impl Mirror {
         Ok(())
     }
 
-    async fn judge_copy_so_far(&self, survey: &Survey) -> MirrorResult<Judgement> {
+    async fn judge_copy_so_far(&self, survey: &Survey) -> CopyResult<Judgement> {
         let (patterns, copied) = (
             self.settings.selection.topic_patterns(),
             self.copied_topics(&self.state()),
@@ -203,7 +193,7 @@ impl Mirror {
         Ok(judgement)
     }
 
-    async fn check_rights(&self, remarks: &mut Remarks) -> MirrorResult {
+    async fn check_rights(&self, remarks: &mut Remarks) -> CopyResult {
         let request = |_| DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
         if self
             .destination
@@ -285,7 +275,7 @@ impl Mirror {
             upstream,
         }: &Survey,
         remarks: &mut Remarks,
-    ) -> MirrorResult<BTreeMap<String, Size>> {
+    ) -> CopyResult<BTreeMap<String, Size>> {
         let names = self.names_to_copy(source, copy, upstream, remarks);
         if !names.is_empty() {
             self.remark(format!("The chosen topics are {}.", names.join(", ")));
@@ -356,7 +346,7 @@ impl Mirror {
         }
     }
 
-    async fn keys_set_on(&self, topics: &[&str]) -> MirrorResult<BTreeSet<String>> {
+    async fn keys_set_on(&self, topics: &[&str]) -> CopyResult<BTreeSet<String>> {
         let resources = Vec::from_iter(topics.iter().map(|name| ConfigResource::topic(name)));
         let described = self.source.describe_configs(&resources, None).await.at_source()?;
         let entries = described.into_values().flatten().flatten();
@@ -373,7 +363,7 @@ impl Mirror {
         logs: &ByPartition<Range<i64>>,
         mut configs: TopicConfigs,
         replicas: Option<i16>,
-    ) -> MirrorResult<(Size, Vec<String>)> {
+    ) -> CopyResult<(Size, Vec<String>)> {
         let names = partitions_of(name, source.topic(name).at_source()?);
         let places = names
             .iter()
@@ -408,7 +398,7 @@ impl Mirror {
             let start = logs[&place.name].start;
             let (read, end) = match self.sample(&place, start).await {
                 // The log start has risen since it was read.
-                Err(MirrorError::Source(error)) if error.code() == ErrorCode::OffsetOutOfRange => (0, start),
+                Err(CopyError::Source(error)) if error.code() == ErrorCode::OffsetOutOfRange => (0, start),
                 sample => sample?,
             };
             size.bytes = (read as f64 / end.saturating_sub(start).max(1) as f64 * size.offsets as f64) as u64;
@@ -418,7 +408,7 @@ impl Mirror {
     }
 
     /// The bytes of one fetch, and the offset after them.
-    async fn sample(&self, place: &Place, offset: i64) -> MirrorResult<(usize, i64)> {
+    async fn sample(&self, place: &Place, offset: i64) -> CopyResult<(usize, i64)> {
         let fetched = fetch_alone(&self.source, place, offset, SAMPLE_BYTES, Duration::ZERO)
             .await
             .at_source()?;

@@ -2,32 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::future::{LocalBoxFuture, join, join_all};
+use futures_util::future::{LocalBoxFuture, join};
 
-use crate::destination::{Failures, first_of};
-use crate::error::{At, refuse};
+use crate::Mirror;
 use crate::positions::Outputs;
-use crate::reading::witnesses::confirmed_cluster_id;
-use crate::{Mirror, MirrorError, MirrorResult, Patterns};
-use kavka_cluster_client::admin::copies::CopySupport;
 use kavka_cluster_client::mirror_state::{
-    Change, GroupEntry, PartitionEntry, RetentionEntry, STATE_TOPIC, State, TopicEntry, of_topic,
-    read_changes,
+    Change, GroupEntry, PartitionEntry, RetentionEntry, State, TopicEntry, of_topic,
 };
-use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Route};
+use kavka_cluster_client::{Cluster, Metadata};
+use kavka_copying::destination::{Failures, first_of};
+use kavka_copying::reading::witnesses::confirmed_cluster_id;
+use kavka_copying::selection::Patterns;
+use kavka_copying::{At, CopyError, CopyResult, refuse};
 use kavka_protocol::ErrorCode;
-use kavka_protocol::messages::MetadataRequest;
 use kavka_shell::units::listed;
-
-pub(crate) async fn cluster_id(cluster: &Cluster) -> ClusterResult<String> {
-    let request = |_| MetadataRequest::default().with_topics(Some(Vec::new()));
-    Ok(cluster
-        .call(Route::Any, request, Ok)
-        .await?
-        .cluster_id
-        .unwrap_or_default()
-        .to_string())
-}
 
 /// Removes what the state has under a topic's id.
 pub(crate) fn removal_of_parts(state: &State, id: &str) -> Vec<Change> {
@@ -42,35 +30,6 @@ pub(crate) fn removal_of_parts(state: &State, id: &str) -> Vec<Change> {
     partitions.chain(groups).chain(retention).collect()
 }
 
-/// Brings up to date the state that the source has as the destination of other mirrors.
-pub(crate) async fn read_upstream(
-    cluster: &Cluster,
-    source: &Metadata,
-    upstream: &mut State,
-) -> MirrorResult {
-    if source.topic(STATE_TOPIC).is_err() {
-        return Ok(());
-    }
-    let from = upstream.next_offset;
-    if from == 0 {
-        // Elsewhere than on kavka, any producer can have written a topic of that name.
-        let answers = join_all(source.brokers.iter().map(|it| cluster.copy_support(it.id))).await;
-        if !answers.contains(&Ok(CopySupport::Present)) {
-            return answers.into_iter().try_for_each(|it| it.map(drop)).at_source();
-        }
-    }
-    let mut apply = |offset, key: &[u8], value: Option<&[u8]>| upstream.apply(offset, key, value);
-    match Box::pin(read_changes(cluster, from, &mut apply)).await {
-        // Only the topics that need that state are refused then.
-        Err(error) if error.code() == ErrorCode::TopicAuthorizationFailed => Ok(()),
-        Ok(Some((_, end))) if end < from => {
-            *upstream = State::default();
-            refuse!("The source's {STATE_TOPIC} has lost records.")
-        }
-        read => read.map(drop).at_source(),
-    }
-}
-
 impl Mirror {
     /// The client for a call about many partitions or groups, which must not wait long for one of them.
     pub(crate) fn brief(&self, cluster: &Cluster) -> Cluster {
@@ -78,7 +37,7 @@ impl Mirror {
     }
 
     /// The metadata of the source and of the destination.
-    pub(crate) fn both_sides(&self) -> LocalBoxFuture<'_, MirrorResult<(Metadata, Metadata)>> {
+    pub(crate) fn both_sides(&self) -> LocalBoxFuture<'_, CopyResult<(Metadata, Metadata)>> {
         Box::pin(async {
             let (source, copy) = join(self.source.metadata(None), self.destination.metadata(None)).await;
             Ok((source.at_source()?, copy.at_destination()?))
@@ -86,7 +45,7 @@ impl Mirror {
     }
 
     /// Fails unless the destination can take a copy of the source. Returns the source's cluster id.
-    pub(crate) async fn check_clusters(&self) -> MirrorResult<String> {
+    pub(crate) async fn check_clusters(&self) -> CopyResult<String> {
         let brokers = self.destination.check_takes_copies().await?;
         // Two clusters can have one id, such as the default of an image.
         let source_brokers = self.source.nodes().await.at_source()?;
@@ -103,12 +62,12 @@ impl Mirror {
     }
 
     /// After a move, the source's address may lead to another cluster, or to the destination.
-    pub(crate) async fn check_is_own_source(&self) -> MirrorResult {
+    pub(crate) async fn check_is_own_source(&self) -> CopyResult {
         let id = self.check_clusters().await?;
         self.check_source_id(&self.state(), &id)
     }
 
-    pub(crate) fn check_source_id(&self, state: &State, id: &str) -> MirrorResult {
+    pub(crate) fn check_source_id(&self, state: &State, id: &str) -> CopyResult {
         let name = &self.settings.name;
         match state.mirrors.get(name).map(|it| &it.source_cluster_id) {
             Some(known) if known != id && state.topics_of(name).next().is_some() => {
@@ -125,7 +84,7 @@ impl Mirror {
     pub(crate) async fn chosen_topics(
         &self,
         patterns: &Patterns,
-    ) -> MirrorResult<BTreeMap<String, TopicEntry>> {
+    ) -> CopyResult<BTreeMap<String, TopicEntry>> {
         let (topics, unmatched) = self.matching_topics(patterns).await?;
         first_of(unmatched).map(|()| topics)
     }
@@ -134,7 +93,7 @@ impl Mirror {
     pub(crate) async fn matching_topics(
         &self,
         patterns: &Patterns,
-    ) -> MirrorResult<(BTreeMap<String, TopicEntry>, Failures)> {
+    ) -> CopyResult<(BTreeMap<String, TopicEntry>, Failures)> {
         self.destination.make_first_contact().await.at_destination()?;
         self.store.refresh().await?;
         let (state, name) = (self.state(), &self.settings.name);
@@ -164,9 +123,8 @@ impl Mirror {
         }
         let mut known = Vec::from_iter(topics.keys().chain(left_out.keys()).map(String::as_str));
         known.sort_unstable();
-        let error = |pattern: &str| {
-            MirrorError::Refused(format!("No topic of the mirror {name} matches '{pattern}'."))
-        };
+        let error =
+            |pattern: &str| CopyError::Refused(format!("No topic of the mirror {name} matches '{pattern}'."));
         let unmatched = patterns.all_unmatched(&known);
         if topics.is_empty() {
             return Err(error(unmatched.first().copied().unwrap_or_default()));
@@ -176,7 +134,7 @@ impl Mirror {
     }
 
     /// The copier begins a forgotten topic anew, if it is still chosen.
-    pub(crate) async fn forget_if_deleted(&self, name: &str, entry: &TopicEntry) -> MirrorResult {
+    pub(crate) async fn forget_if_deleted(&self, name: &str, entry: &TopicEntry) -> CopyResult {
         match self.destination.try_creation(name, 1, 1, &BTreeMap::new()).await {
             Err(error) if error.code() == ErrorCode::TopicAlreadyExists => Ok(()),
             Err(error) => Err(error).at_destination(),
@@ -184,7 +142,7 @@ impl Mirror {
         }
     }
 
-    pub(crate) async fn forget(&self, name: &str, entry: &TopicEntry) -> MirrorResult {
+    pub(crate) async fn forget(&self, name: &str, entry: &TopicEntry) -> CopyResult {
         let remove = |state: &State| {
             if state.topics.get(name).is_none_or(|it| it.id != entry.id) {
                 return Ok(Vec::new());

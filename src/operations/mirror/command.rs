@@ -1,6 +1,6 @@
 //! The command line of `kavka mirror`.
 
-use std::io::{Write, stderr, stdout};
+use std::io::{stderr, stdout};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,28 +8,25 @@ use std::time::Duration;
 use clap::{Arg, Command, ValueHint};
 
 use crate::settings::mistakes;
-use crate::{Mirror, MirrorError, OnLoss, Patterns, Print, Promotion, Settings, metrics};
+use crate::{Mirror, Promotion, Settings, metrics};
 use kavka_cluster_client::Properties;
-use kavka_io::clock::{Clock, SystemClock};
-use kavka_io::signals::StopSignals;
-use kavka_shell::escapes::log_line;
+use kavka_copying::command_line::{accept_gaps_flag, await_signal, keep_freed_memory, patterns, printer};
+use kavka_copying::completeness::OnLoss;
+use kavka_copying::selection::Patterns;
+use kavka_io::clock::SystemClock;
 use kavka_shell::flags::{switch, value};
-use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, files, time};
+use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, files};
 
-pub const TOOLS: &[Tool] = &[
-    Tool {
-        name: "mirror",
-        classes: &[],
-        summary: "copies topics from any Kafka with their offsets, and moves applications over",
-        syntax: Syntax::Plain,
-        old_spellings: &[],
-        has_json: false,
-        flags,
-        main: |call| Box::pin(run(call)),
-    },
-    crate::backup::command::TOOL,
-    crate::restore::command::TOOL,
-];
+pub const TOOLS: &[Tool] = &[Tool {
+    name: "mirror",
+    classes: &[],
+    summary: "copies topics from any Kafka with their offsets, and moves applications over",
+    syntax: Syntax::Plain,
+    old_spellings: &[],
+    has_json: false,
+    flags,
+    main: |call| Box::pin(run(call)),
+}];
 
 const EXAMPLE: &str = "FILE has the settings of two clients, and may choose topics:
   source.bootstrap.servers=old-kafka:9092
@@ -133,30 +130,6 @@ fn flags(command: Command) -> Command {
         ])
 }
 
-pub(crate) fn accept_gaps_flag() -> Arg {
-    value(
-        "accept-gaps",
-        "PATTERN,...",
-        "Compacted topics whose last offsets may be left out, if the source does not serve them.",
-    )
-}
-
-/// Reads a flag that takes patterns, and warns of those that are probably not meant as they are read.
-pub(crate) fn patterns(call: &Call, flag: &str) -> ToolResult<Patterns> {
-    let key = format!("--{flag}");
-    let patterns = Patterns::new(&key, &call.flags.texts(flag).join(","))?;
-    for warning in patterns.warnings(&key) {
-        call.out.warn(&warning);
-    }
-    Ok(patterns)
-}
-
-impl From<MirrorError> for ToolError {
-    fn from(error: MirrorError) -> Self {
-        Self::Failed(error.to_string())
-    }
-}
-
 fn settings(call: &Call) -> ToolResult<Settings> {
     kavka_config::java::jvm_options::check()?;
     let (flags, path) = (&call.flags, Path::new(call.flags.required("file")?));
@@ -166,12 +139,9 @@ fn settings(call: &Call) -> ToolResult<Settings> {
     if flags.declares("accept-loss") && flags.has("accept-loss") {
         settings.on_loss = OnLoss::Accept;
     }
-    // A file in Latin-1 is no text for `read_text`, but its keys are still ASCII.
-    let lossy = |_| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
     // A pipe can be read only once.
-    let text = path
-        .is_file()
-        .then(|| files::read_text(&path.to_string_lossy()).unwrap_or_else(lossy));
+    let bytes = path.is_file().then(|| std::fs::read(path).unwrap_or_default());
+    let text = kavka_config::properties::decode(&bytes.unwrap_or_default()).ok();
     for warning in mistakes::of_lines(&text.unwrap_or_default())
         .into_iter()
         .chain(settings.warnings())
@@ -192,20 +162,6 @@ fn settings(call: &Call) -> ToolResult<Settings> {
         "In a failback, the source is {source} and the destination is {destination}."
     ));
     Ok(settings)
-}
-
-/// The lines of a command that `is_lasting` begin with the time.
-pub(crate) fn printer<W: Write + 'static>(stream: fn() -> W, is_lasting: bool) -> Print {
-    let clock = SystemClock::new();
-    Box::new(move |line| {
-        let stamp = if is_lasting {
-            time::iso(clock.now_ms() / 1000 * 1000) + " "
-        } else {
-            String::new()
-        };
-        // A closed pipe must not end a copy or a promotion.
-        let _ = writeln!(stream(), "{stamp}{}", log_line(line));
-    })
 }
 
 async fn run(call: &Call) -> ToolResult {
@@ -236,12 +192,6 @@ async fn run(call: &Call) -> ToolResult {
     Ok(())
 }
 
-/// A container's first process ignores a signal unless it handles it.
-pub(crate) async fn await_signal() -> std::io::Result<()> {
-    StopSignals::listen_in_tool()?.received().await;
-    Ok(())
-}
-
 /// The copier may end at any moment.
 async fn copy(mirror: &Mirror) -> ToolResult {
     keep_freed_memory();
@@ -253,10 +203,4 @@ async fn copy(mirror: &Mirror) -> ToolResult {
     }
     mirror.say("The mirror has ended. Its next start continues from here.");
     Ok(())
-}
-
-/// glibc gives freed memory back to the system, beyond twice the largest block that was ever freed. Each
-/// fetch would then get new pages, which takes half of the copier's time. The block here is never touched.
-pub(crate) fn keep_freed_memory() {
-    std::hint::black_box(Vec::<u8>::with_capacity(24 << 20));
 }

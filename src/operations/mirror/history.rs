@@ -7,8 +7,8 @@
 //! first copy has the same time from its start: the tombstone of a value that it gets has not begun to
 //! expire. That holds for one leader only, because each replica cleans by itself.
 
-use crate::reading::Place;
 use kavka_cluster_client::mirror_state::{CopyEnd, EpochStart, PartitionEntry, SourceEnd};
+use kavka_copying::reading::Place;
 
 const EPOCHS_MAX: usize = 12;
 const SOURCE_ENDS_MAX: usize = 12;

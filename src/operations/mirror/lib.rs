@@ -1,29 +1,20 @@
-//! `kavka mirror` copies topics from any Kafka, its *source*, into kavka, its *destination*, at their
-//! offsets. `kavka backup` and `kavka restore` do the same, with a store of objects at one end.
+//! `kavka mirror` copies topics from any Kafka into kavka, at their offsets. `copying/` has what it shares
+//! with the backup, such as the reading of the source, and defines the words of both.
 //!
 //! ```text
-//! backup/, restore/   those two commands
 //! command, settings   the command line and the mirror's file
 //! check, verify       what cannot be copied; what differs between the two sides
-//! survey, fitness     look at the topics and log ends of both sides; at free space and durability
-//! completeness        decides for all commands whether something is missing (pure)
+//! survey, fitness     look at the topics and log ends of both sides; at their durability
 //! retention           keeps a copy from deleting by a stale retention
 //! recopy, comparison/ gives up a stopped copy; compares two partitions record by record
 //! copier/             the process that copies
 //! cut_over/           makes topics writable, and turns a mirror round
 //! configs, positions/, acls/, schemas/  what is copied beside the records
-//! following/          follows the partitions of a source, for a mirror or a backup
-//! matching            whether the source still has the last record that was copied
-//! batches, history    turn fetched batches into copies; what is remembered of a partition (pure)
-//! reading/            fetches from Kafka 2.1 or later, and knows nothing of the destination
-//! destination, jobs   the calls that write to kavka; repeats the jobs of a process
+//! history             what is remembered of a partition (pure)
 //! clusters, metrics   the calls that several commands make; the copier's page for Prometheus
-//! store               writes the state, which `cluster_client/mirror_state.rs` describes
 //! ```
 //!
-//! `concepts/copy_append.rs` defines the mark, the copy append and its ticket. To *promote* a topic is to end
-//! its copy and remove its mark. A group's *position* is its committed offset, or a share group's start
-//! offset. A *filler* is a batch without records, which stands for an offset that the source does not have.
+//! To *promote* a topic is to end its copy and remove its mark.
 //!
 //! A copy is a prefix of its source because of this order: the copier takes a partition's ticket, matches the
 //! log's end with the source, writes to the state, and only then appends. That write fails if another copier
@@ -32,32 +23,21 @@
 //! Everything runs on one thread, and waits only through tokio, so the simulation runs it unchanged.
 
 mod acls;
-pub mod backup;
-mod batches;
 mod check;
 mod clusters;
 mod command;
 mod comparison;
-mod completeness;
 mod configs;
 mod copier;
 mod cut_over;
-mod destination;
-mod error;
 mod fitness;
-mod following;
 mod history;
-mod jobs;
-mod matching;
 mod metrics;
 mod positions;
-mod reading;
 mod recopy;
-pub mod restore;
 mod retention;
 mod schemas;
 mod settings;
-mod store;
 mod survey;
 mod verify;
 
@@ -66,22 +46,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use command::TOOLS;
-pub use completeness::OnLoss;
 pub use cut_over::Promotion;
-pub use error::{MirrorError, MirrorResult};
-pub use settings::{Patterns, Selection, Settings};
+pub use settings::Settings;
 
-use destination::Destination;
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::mirror_state::State;
+use kavka_copying::Print;
+use kavka_copying::destination::Destination;
+use kavka_copying::store::Store;
 use kavka_io::clock::Clock;
-use store::Store;
-
-/// So many topics, partitions or groups are worked on side by side where each needs a request of its own.
-const SIDE_BY_SIDE: usize = 8;
-
-/// It takes one line that is meant for the user.
-pub type Print = Box<dyn Fn(&str)>;
 
 /// One value serves one command: `check`, `run`, `verify`, `promote` or `recopy`.
 pub struct Mirror {

@@ -1,55 +1,15 @@
-//! Serves a page for Prometheus, and makes that of the copier.
+//! Makes the copier's page for Prometheus.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 
-use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot};
-
-use crate::{Mirror, MirrorError, MirrorResult};
+use crate::Mirror;
 use kavka_cluster_client::mirror_state::{Phase, Report, TopicEntry};
-use kavka_metrics::text::{push_head, push_label};
-use kavka_metrics::{MetricsServer, PAGES_MAX, Registry};
+use kavka_copying::CopyResult;
+use kavka_copying::metrics::{push, serve_page};
 
-pub(crate) async fn serve(mirror: &Mirror) -> MirrorResult<Infallible> {
+pub(crate) async fn serve(mirror: &Mirror) -> CopyResult<Infallible> {
     let (address, started_ms) = (mirror.settings.metrics_listener.as_deref(), mirror.clock.now_ms());
     Err(serve_page("metrics.listener", address, &|| page(mirror, started_ms)).await)
-}
-
-/// It binds the port before it first waits, so a process whose port is busy takes over from no other.
-pub(crate) async fn serve_page(
-    setting: &str,
-    address: Option<&str>,
-    page: &dyn Fn() -> String,
-) -> MirrorError {
-    if let Some(address) = address {
-        // The server asks from threads of its own, but only this one can reach the state.
-        let (asker, mut requests) = mpsc::channel(PAGES_MAX);
-        let mut registry = Registry::default();
-        registry.add(move |page| {
-            let (reply, text) = oneshot::channel::<String>();
-            let _ = asker.blocking_send(reply);
-            page.text_mut().extend(text.blocking_recv());
-        });
-        let server = kavka_metrics::bind(address)
-            .and_then(|listener| MetricsServer::start(listener, Arc::new(registry), &Handle::current()));
-        if let Err(error) = &server {
-            return MirrorError::Fatal(format!("Cannot listen at {setting}={address}: {error}"));
-        }
-        while let Some(reply) = requests.recv().await {
-            let _ = reply.send(page());
-        }
-    }
-    std::future::pending().await
-}
-
-/// `owner` is "mirror" or "backup". It is part of the metric's name, and the label that has `name`.
-pub(crate) fn push(text: &mut String, (owner, name): (&str, &str), suffix: &str, help: &str, value: f64) {
-    let (metric, is_counter) = (format!("kavka_{owner}_{suffix}"), suffix.ends_with("_total"));
-    push_head(text, &metric, if is_counter { "counter" } else { "gauge" }, help);
-    text.extend([&metric, "{"]);
-    push_label(text, owner, name);
-    text.push_str(&format!("}} {value}\n"));
 }
 
 /// What has never happened is as old as the process, so that an alert on its age fires too.

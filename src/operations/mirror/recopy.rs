@@ -2,21 +2,22 @@
 
 use futures_util::future::LocalBoxFuture;
 
+use crate::Mirror;
 use crate::comparison::Extent;
-use crate::completeness::Kind;
-use crate::error::{At, refuse};
-use crate::reading::vanished::Vanished;
-use crate::reading::{Offsets, id_of, offsets, partitions_of};
 use crate::survey::Survey;
-use crate::{Mirror, MirrorResult, Patterns};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::{Change, Phase, State, TopicEntry};
+use kavka_copying::completeness::Kind;
+use kavka_copying::reading::vanished::Vanished;
+use kavka_copying::reading::{Offsets, id_of, offsets, partitions_of};
+use kavka_copying::selection::Patterns;
+use kavka_copying::{At, CopyResult, refuse};
 use kavka_protocol::special_timestamps::LATEST;
 
 impl Mirror {
     /// Lists what only the destination has of stopped, incomplete or promoted topics. With `executes`, it
     /// then deletes them there, so that the copier begins them anew.
-    pub fn recopy<'a>(&'a self, patterns: &'a Patterns, executes: bool) -> LocalBoxFuture<'a, MirrorResult> {
+    pub fn recopy<'a>(&'a self, patterns: &'a Patterns, executes: bool) -> LocalBoxFuture<'a, CopyResult> {
         Box::pin(async move {
             let (chosen, mut topics) = (self.chosen_topics(patterns).await?, Vec::new());
             self.check_is_own_source().await?;
@@ -83,7 +84,7 @@ impl Mirror {
     }
 
     /// The log ends of those topics that producers can write to.
-    async fn writable_ends(&self, topics: &[(String, TopicEntry)], copy: &Metadata) -> MirrorResult<Offsets> {
+    async fn writable_ends(&self, topics: &[(String, TopicEntry)], copy: &Metadata) -> CopyResult<Offsets> {
         let names = Vec::from_iter(topics.iter().map(|(name, _)| name.as_str()));
         let marks = self.destination.marks(&names).await.at_destination()?;
         let writable = names.iter().filter(|name| marks.get(**name) != Some(&true));
@@ -100,7 +101,7 @@ impl Mirror {
         entry: &TopicEntry,
         copy: &Metadata,
         listed_ends: &Offsets,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         // A broker that is cut off would still show the old state, but it cannot take a write.
         let write_again = |state: &State| match state.topics.get(topic) {
             Some(found) if found.phase == entry.phase => Ok(vec![Change::put(topic, found)]),
@@ -126,7 +127,7 @@ impl Mirror {
         self.forget(topic, entry).await
     }
 
-    async fn lacks_records(&self, survey: &Survey, name: &str, entry: &TopicEntry) -> MirrorResult<bool> {
+    async fn lacks_records(&self, survey: &Survey, name: &str, entry: &TopicEntry) -> CopyResult<bool> {
         let mut judgement = self
             .judge_logs(survey, &|it| it == name)
             .await?
@@ -139,7 +140,7 @@ impl Mirror {
         Ok(!judgement.is_complete())
     }
 
-    async fn list_losses(&self, name: &str, entry: &TopicEntry, upstream: &State) -> MirrorResult {
+    async fn list_losses(&self, name: &str, entry: &TopicEntry, upstream: &State) -> CopyResult {
         let mut lines = Vec::new();
         for (partition, it) in self.compare_topic(name, entry, Extent::WholeLog).await? {
             lines.extend(

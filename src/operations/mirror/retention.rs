@@ -3,43 +3,17 @@
 //! A copied retention goes stale while the copier is down, and would then delete what the source still has.
 //! So a copy shrinks only by following the source's log start, or by a limit that the mirror's file sets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use futures_util::{StreamExt, stream};
-
-use crate::configs::{self, POLICY, Values, is_marked, number};
-use crate::destination::{Failures, first_of};
-use crate::error::At;
-use crate::fitness::sizes_on_disk;
-use crate::positions::TopicIds;
-use crate::reading::{old_beginnings, partitions_of};
-use crate::{Mirror, MirrorResult, SIDE_BY_SIDE};
+use crate::Mirror;
 use kavka_cluster_client::mirror_state::{Change, Phase, RetentionEntry, State};
-use kavka_cluster_client::{Cluster, Metadata};
-use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::MARK_KEY;
-
-pub(crate) const BY_TIME: &str = "retention.ms";
-pub(crate) const BY_SIZE: &str = "retention.bytes";
-pub(crate) const KEYS: [&str; 2] = [BY_TIME, BY_SIZE];
-pub(crate) const OFF: &str = "-1";
-
-pub(crate) fn limit(values: &Values, key: &str) -> Option<i64> {
-    number(values, key).filter(|limit| *limit >= 0)
-}
-
-pub(crate) fn limits_in(values: &Values) -> Values {
-    let limits = values.iter().filter(|(key, _)| KEYS.contains(&key.as_str()));
-    limits.map(|(key, value)| (key.clone(), value.clone())).collect()
-}
-
-pub(crate) fn remembered(state: &State, topic: &str) -> RetentionEntry {
-    let entry = state
-        .topics
-        .get(topic)
-        .and_then(|it| state.retentions.get(it.id.as_ref()?));
-    entry.cloned().unwrap_or_default()
-}
+use kavka_copying::configs::{POLICY, Values, is_marked};
+use kavka_copying::destination::{Failures, first_of};
+use kavka_copying::disks::sizes_on_disk;
+use kavka_copying::positions::TopicIds;
+use kavka_copying::retention::{BY_SIZE, BY_TIME, KEYS, OFF, limit, limits_in, reached_limits, remembered};
+use kavka_copying::{At, CopyResult, configs};
 
 /// There is no change if the state has this `entry` already. `id` is that of the copy.
 pub(crate) fn remember(state: &State, id: &str, entry: &RetentionEntry) -> Option<Change> {
@@ -51,52 +25,6 @@ pub(crate) fn entry_of(values: &Values) -> RetentionEntry {
         configs: limits_in(values),
         ..RetentionEntry::default()
     }
-}
-
-/// Puts the true retention into the configs of a marked copy. `state` is that of its own cluster.
-pub(crate) fn unmask(values: &mut Values, topic: &str, state: &State) {
-    if is_marked(values) {
-        for (key, value) in limits_in(&remembered(state, topic).configs) {
-            if limit(values, &key).is_none() {
-                values.insert(key, value);
-            }
-        }
-    }
-}
-
-/// The topics and keys whose `wanted` limit would delete at once, or may because a broker does not tell.
-pub(crate) async fn reached_limits(
-    cluster: &Cluster,
-    copy: &Metadata,
-    wanted: &BTreeMap<String, Values>,
-    sizes: &BTreeMap<TopicPartition, u64>,
-    now_ms: i64,
-) -> MirrorResult<BTreeSet<(String, &'static str)>> {
-    let (mut by_time, mut reached) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
-    for (name, values) in wanted {
-        let deletes = values.get(POLICY).is_none_or(|it| it.contains("delete"));
-        let Some(topic) = copy.topic(name).ok().filter(|_| deletes) else {
-            continue;
-        };
-        if let Some(ms) = limit(values, BY_TIME) {
-            by_time.entry(ms).or_default().extend(partitions_of(name, topic));
-        }
-        if let Some(bytes) = limit(values, BY_SIZE)
-            && partitions_of(name, topic)
-                .iter()
-                .any(|it| sizes.get(it).is_none_or(|size| *size >= bytes as u64))
-        {
-            reached.insert((name.clone(), BY_SIZE));
-        }
-    }
-    let searches = stream::iter(by_time)
-        .map(async |(ms, names)| old_beginnings(cluster, &names, now_ms.saturating_sub(ms)).await);
-    for are_old in searches.buffered(SIDE_BY_SIDE).collect::<Vec<_>>().await {
-        for (name, is_old) in are_old.at_destination()? {
-            reached.extend((is_old != Ok(false)).then(|| (name.topic.to_string(), BY_TIME)));
-        }
-    }
-    Ok(reached)
 }
 
 impl Mirror {
@@ -117,7 +45,7 @@ impl Mirror {
     }
 
     /// The copies that kavka 0.2.0 has made have retention switched on, and their source may be gone.
-    pub(crate) async fn switch_all_retention_off(&self) -> MirrorResult {
+    pub(crate) async fn switch_all_retention_off(&self) -> CopyResult {
         let topics = TopicIds::from_iter(
             self.state()
                 .topics_of(&self.settings.name)
@@ -131,7 +59,7 @@ impl Mirror {
     async fn switch_retention_off(
         &self,
         topics: &TopicIds,
-    ) -> MirrorResult<(BTreeMap<String, Values>, Failures)> {
+    ) -> CopyResult<(BTreeMap<String, Values>, Failures)> {
         let names = Vec::from_iter(topics.keys().map(String::as_str));
         let described =
             configs::describe(&self.destination, &names, &[BY_TIME, BY_SIZE, POLICY, MARK_KEY]).await;
@@ -159,7 +87,7 @@ impl Mirror {
     }
 
     /// A forced promotion cannot ask the source, so it leaves off each limit that could delete at once.
-    pub(crate) async fn withhold_stale_retention(&self, topics: &TopicIds) -> MirrorResult {
+    pub(crate) async fn withhold_stale_retention(&self, topics: &TopicIds) -> CopyResult {
         let (found, _) = self.switch_retention_off(topics).await?;
         let (cluster, own) = (self.brief(&self.destination), &self.settings.topic_configs);
         let wanted = BTreeMap::from_iter(topics.keys().map(|name| {

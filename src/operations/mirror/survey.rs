@@ -1,28 +1,26 @@
 //! Looks at the topics and at both ends of their logs on the two sides, and tells a `Judgement` of them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use tokio::time::{Instant, sleep};
 
-use crate::check::some_of;
-use crate::clusters::read_upstream;
-use crate::completeness::{Cure, Judgement, Kind, OnLoss, Part, Stage, TopicFate, lacking_beginning};
+use crate::Mirror;
 use crate::cut_over::reversal::{Relation, relation};
-use crate::destination::FAIL_OVER_SECONDS;
-use crate::error::{At, refuse};
-use crate::fitness::sizes_on_disk;
-use crate::reading::confirmation::confirmed_metadata;
-use crate::reading::{Offsets, answer_for, may_be, partitions_of, some_offsets};
-use crate::retention::{self, BY_SIZE, BY_TIME};
-use crate::settings::is_reserved;
-use crate::{Mirror, MirrorResult, Patterns};
+use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::{Phase, State, of_topic};
-use kavka_cluster_client::{ByPartition, Cluster, ClusterResult, Metadata};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
+use kavka_copying::completeness::{Cure, Judgement, Kind, OnLoss, Part, Stage, TopicFate, lacking_beginning};
+use kavka_copying::destination::FAIL_OVER_SECONDS;
+use kavka_copying::disks::sizes_on_disk;
+use kavka_copying::reading::confirmation::confirmed_metadata;
+use kavka_copying::reading::{Offsets, may_be, partitions_of, some_offsets, spans};
+use kavka_copying::retention::{BY_SIZE, BY_TIME};
+use kavka_copying::selection::{Patterns, is_reserved};
+use kavka_copying::sentences::some_of;
+use kavka_copying::upstream::read_upstream;
+use kavka_copying::{At, CopyResult, refuse, retention};
 use kavka_protocol::ErrorCode;
-use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 
 /// The two clusters as one look has found them.
 pub(crate) struct Survey {
@@ -30,17 +28,6 @@ pub(crate) struct Survey {
     pub copy: Metadata,
     /// The source's own state.
     pub upstream: State,
-}
-
-/// The start and the end of each log.
-pub(crate) async fn spans(
-    cluster: &Cluster,
-    names: &[TopicPartition],
-) -> ClusterResult<ByPartition<Range<i64>>> {
-    let starts = some_offsets(cluster, names, EARLIEST).await?;
-    let ends = some_offsets(cluster, names, LATEST).await?;
-    let span = |name| Ok(answer_for(&starts, name)?..answer_for(&ends, name)?);
-    Ok(names.iter().map(|name| (name.clone(), span(name))).collect())
 }
 
 impl Mirror {
@@ -55,7 +42,7 @@ impl Mirror {
 
     /// Fails if the source's brokers keep disagreeing on the leaders, or if one of them does not answer. A
     /// survey asks one broker, so only after this can it be sure that the source has nothing more.
-    pub(crate) async fn confirm_leaders(&self) -> MirrorResult {
+    pub(crate) async fn confirm_leaders(&self) -> CopyResult {
         let mut first_failure = None;
         while let Err(error) = Box::pin(confirmed_metadata(&self.source, &self.settings.selection)).await {
             // A dead broker stays listed until it is fenced, and the first attempt may wait long for it.
@@ -69,7 +56,7 @@ impl Mirror {
         Ok(())
     }
 
-    pub(crate) async fn survey(&self) -> MirrorResult<Survey> {
+    pub(crate) async fn survey(&self) -> CopyResult<Survey> {
         let ((source, copy), mut upstream) = (self.both_sides().await?, State::default());
         // A topic that the copier has just begun must not pass for somebody else's.
         self.store.refresh().await?;
@@ -134,7 +121,7 @@ impl Mirror {
     }
 
     /// Judges the topics that `patterns` match, and their logs. One that is not begun counts as missing.
-    pub(crate) async fn judge(&self, survey: &Survey, patterns: &Patterns) -> MirrorResult<Judgement> {
+    pub(crate) async fn judge(&self, survey: &Survey, patterns: &Patterns) -> CopyResult<Judgement> {
         let mut judgement = self.judge_logs(survey, &|name| patterns.matches(name)).await?;
         for (name, fate) in self.fates(survey, patterns) {
             judgement.topic(&name, &fate, Stage::Final);
@@ -158,11 +145,7 @@ impl Mirror {
     }
 
     /// Names the topics that the file does not choose, and the chosen ones that the source does not show.
-    pub(crate) async fn judge_choice(
-        &self,
-        source: &Metadata,
-        patterns: &Patterns,
-    ) -> MirrorResult<Judgement> {
+    pub(crate) async fn judge_choice(&self, source: &Metadata, patterns: &Patterns) -> CopyResult<Judgement> {
         let (mut judgement, settings) = (Judgement::default(), &self.settings);
         let excluded = source.known_topics().filter(|(name, it)| {
             patterns.matches(name) && !settings.has_topic(name) && !it.is_internal && !is_reserved(name)
@@ -228,7 +211,7 @@ impl Mirror {
     }
 
     /// The offsets below which the retention in the mirror's file may have deleted, if it sets one.
-    async fn expired_by_own_retention(&self, names: &[TopicPartition]) -> MirrorResult<Offsets> {
+    async fn expired_by_own_retention(&self, names: &[TopicPartition]) -> CopyResult<Offsets> {
         let own = &self.settings.topic_configs;
         let mut first_kept = Offsets::new();
         if let Some(ms) = retention::limit(own, BY_TIME) {
@@ -259,7 +242,7 @@ impl Mirror {
     }
 
     /// The topics that are being copied, and whose mark somebody has removed.
-    pub(crate) async fn unmarked_copies(&self, copy: &Metadata) -> MirrorResult<BTreeSet<String>> {
+    pub(crate) async fn unmarked_copies(&self, copy: &Metadata) -> CopyResult<BTreeSet<String>> {
         let mut before = self.copied_topics(&self.state());
         before.retain(|name, id| copy.topic(name).is_ok_and(|it| may_be(it, &Some(id.clone()))));
         let names = Vec::from_iter(before.keys().map(String::as_str));
@@ -276,7 +259,7 @@ impl Mirror {
         &self,
         survey: &Survey,
         names: &[TopicPartition],
-    ) -> MirrorResult<Judgement> {
+    ) -> CopyResult<Judgement> {
         let excess = |source: &Metadata, name: &str| {
             let theirs = source.topic(name).ok()?.partitions.len();
             let ours = survey.copy.topic(name).ok()?.partitions.len();
@@ -311,7 +294,7 @@ impl Mirror {
         &self,
         survey: &Survey,
         is_wanted: &dyn Fn(&str) -> bool,
-    ) -> MirrorResult<Judgement> {
+    ) -> CopyResult<Judgement> {
         let names = self.comparable(survey, is_wanted);
         let mut judgement = self.judge_partition_counts(survey, &names).await?;
         let created = Vec::from_iter(
@@ -389,13 +372,13 @@ impl Mirror {
     }
 
     /// Names all findings, and fails at a loss that the user has not accepted.
-    pub(crate) fn conclude(&self, judgement: &Judgement) -> MirrorResult {
+    pub(crate) fn conclude(&self, judgement: &Judgement) -> CopyResult {
         let verdict = judgement.conclude(self.settings.on_loss, &self.print_remark);
         verdict.inspect_err(|_| self.cures(judgement).iter().for_each(|cure| self.remark(cure)))
     }
 
     /// Concludes only if that fails, so that a command can end before its next step.
-    pub(crate) fn fail_at_loss(&self, judgement: &Judgement) -> MirrorResult {
+    pub(crate) fn fail_at_loss(&self, judgement: &Judgement) -> CopyResult {
         if judgement.is_complete() || self.settings.on_loss == OnLoss::Accept {
             return Ok(());
         }

@@ -3,12 +3,14 @@
 use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, sleep};
 
-use crate::check::some_of;
+use crate::Mirror;
 use crate::comparison::{Comparisons, Extent};
-use crate::completeness::{Cure, Judgement, Kind, Part, Stage, TopicFate};
 use crate::survey::Survey;
-use crate::{Mirror, MirrorResult, Patterns};
 use kavka_cluster_client::mirror_state::{Phase, TopicEntry};
+use kavka_copying::CopyResult;
+use kavka_copying::completeness::{Cure, Judgement, Kind, Part, Stage, TopicFate};
+use kavka_copying::selection::Patterns;
+use kavka_copying::sentences::some_of;
 use kavka_shell::units::counted;
 
 /// A running copier begins a new topic within so many seconds.
@@ -16,7 +18,7 @@ const BEGIN_SECONDS: u32 = 30;
 
 impl Mirror {
     /// Fails if the copy differs from the source, or lacks something that is not merely on its way.
-    pub fn verify<'a>(&'a self, patterns: &'a Patterns) -> LocalBoxFuture<'a, MirrorResult> {
+    pub fn verify<'a>(&'a self, patterns: &'a Patterns) -> LocalBoxFuture<'a, CopyResult> {
         Box::pin(async move {
             self.chosen_topics(patterns).await?;
             self.check_is_own_source().await?;
@@ -31,7 +33,7 @@ impl Mirror {
             judgement.seen(Part::Records, "The newest topics and records", confirmed);
             self.judge_unfinished_promotions(patterns, &mut judgement);
             let unmarked = self.unmarked_copies(&survey.copy).await?;
-            let mut tell = |name: &str, compared: MirrorResult<Comparisons>| {
+            let mut tell = |name: &str, compared: CopyResult<Comparisons>| {
                 let Some(compared) = judgement.seen(Part::Records, name, compared) else {
                     return;
                 };
@@ -66,7 +68,7 @@ impl Mirror {
     }
 
     /// A topic that was created a moment ago is only lag, unless no copier begins it.
-    async fn await_new_topics(&self, patterns: &Patterns) -> MirrorResult<Survey> {
+    async fn await_new_topics(&self, patterns: &Patterns) -> CopyResult<Survey> {
         let deadline = Instant::now() + self.seconds(BEGIN_SECONDS);
         loop {
             let survey = self.survey().await?;

@@ -5,14 +5,12 @@ use std::collections::BTreeMap;
 use clap::Command;
 
 use super::{Restoration, RestoredAcls};
-use crate::backup::command::{
-    cluster_flags, connect, loss_flag, on_loss, open, selection, store_flags, time_of,
-};
-use crate::command::await_signal;
+use crate::command::{cluster_flags, connect, loss_flag, on_loss, open, selection, store_flags, time_of};
+use kavka_copying::command_line::await_signal;
 use kavka_shell::flags::{switch, value};
 use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult};
 
-pub const TOOL: Tool = Tool {
+pub(crate) const TOOL: Tool = Tool {
     name: "restore",
     classes: &[],
     summary: "brings topics back from a backup, at their original offsets, with committed offsets",

@@ -1,11 +1,10 @@
 //! Leaves out or replaces the configs that the cluster refuses, such as a vendor's.
 
 use super::{Restore, Target};
-use crate::MirrorResult;
-use crate::configs::{self, Values};
-use crate::error::At;
 use kavka_cluster_client::{ClusterResult, Metadata, Route, check, text};
 use kavka_concepts::ConfigResourceType;
+use kavka_copying::configs::{self, Values};
+use kavka_copying::{At, CopyResult};
 use kavka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kavka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
@@ -15,7 +14,7 @@ impl Restore<'_> {
         &self,
         Target { name, manifest, .. }: &mut Target,
         here: &Metadata,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let (name, partitions, replicas) = (name.as_str(), manifest.partitions.len(), manifest.replicas);
         let attempt = async |values: &Values| {
             // What the user has asked for is never replaced.

@@ -6,14 +6,12 @@
 use std::ops::Range;
 
 use super::{Restore, Target};
-use crate::completeness::{Kind, OnLoss, Part};
-use crate::destination::Failures;
-use crate::error::At;
-use crate::reading::{about, some_offsets};
-use crate::survey::spans;
-use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::{ByPartition, ClusterResult};
 use kavka_concepts::TopicPartition;
+use kavka_copying::completeness::{Kind, OnLoss, Part};
+use kavka_copying::destination::Failures;
+use kavka_copying::reading::{about, some_offsets, spans};
+use kavka_copying::{At, CopyError, CopyResult};
 use kavka_protocol::special_timestamps::EARLIEST;
 
 /// A target with the offsets that each of its logs has.
@@ -29,17 +27,14 @@ pub(super) enum Moment {
 pub(super) fn outages_in<T>(answers: &ByPartition<T>) -> Failures {
     let failures = answers.iter().filter_map(|(name, answer)| {
         let error = answer.as_ref().err().filter(|it| it.code().is_retriable())?;
-        Some((
-            name.topic.to_string(),
-            MirrorError::Destination(about(name, error)),
-        ))
+        Some((name.topic.to_string(), CopyError::Destination(about(name, error))))
     });
     failures.collect()
 }
 
 impl Restore<'_> {
     /// Sets aside each topic that has lost records, unless the user accepts that.
-    pub(super) async fn compare_logs(&self, targets: &[Target], moment: Moment) -> MirrorResult {
+    pub(super) async fn compare_logs(&self, targets: &[Target], moment: Moment) -> CopyResult {
         let read = async || self.read_logs(targets).await;
         let (found, failures) = Box::pin(self.destination.persist_by_topic(read)).await?;
         for (target, logs) in found {
@@ -53,7 +48,7 @@ impl Restore<'_> {
                             target.partition(index)
                         );
                         self.note_shortfall(target, std::iter::once((index, log.end)));
-                        self.set_aside(&target.name, MirrorError::Refused(text))?;
+                        self.set_aside(&target.name, CopyError::Refused(text))?;
                     }
                     self.note_loss(target, index, deleted);
                     continue;
@@ -78,7 +73,7 @@ impl Restore<'_> {
     pub(super) async fn await_leaders(
         &self,
         names: &[TopicPartition],
-    ) -> MirrorResult<(ByPartition<i64>, Failures)> {
+    ) -> CopyResult<(ByPartition<i64>, Failures)> {
         if names.is_empty() {
             return Ok(Default::default());
         }
@@ -92,7 +87,7 @@ impl Restore<'_> {
         Box::pin(self.destination.persist_by_topic(read)).await
     }
 
-    async fn read_logs<'t>(&self, targets: &'t [Target]) -> MirrorResult<(Vec<Logs<'t>>, Failures)> {
+    async fn read_logs<'t>(&self, targets: &'t [Target]) -> CopyResult<(Vec<Logs<'t>>, Failures)> {
         let names = Vec::from_iter(targets.iter().flat_map(|it| it.partitions()));
         let spans = spans(&self.destination, &names).await.at_destination()?;
         let (mut found, mut failures) = (Vec::new(), Failures::new());
@@ -100,7 +95,7 @@ impl Restore<'_> {
             let logs = target.partitions().map(|name| spans[&name].clone());
             match logs.collect::<ClusterResult<Vec<_>>>() {
                 Ok(logs) => found.push((target, logs)),
-                Err(error) => drop(failures.insert(target.name.clone(), MirrorError::Destination(error))),
+                Err(error) => drop(failures.insert(target.name.clone(), CopyError::Destination(error))),
             }
         }
         Ok((found, failures))

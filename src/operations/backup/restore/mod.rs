@@ -29,19 +29,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::LocalBoxFuture;
 
-use crate::backup::Backup;
-use crate::backup::acls::AclPlan;
-use crate::backup::format::{Checkpoint, Manifest};
-use crate::backup::schemas::SchemaPlan;
-use crate::check::some_of;
-use crate::completeness::{Judgement, OnLoss};
-use crate::destination::{Destination, Failures};
-use crate::error::refuse;
-use crate::store::Store;
-use crate::{MirrorError, MirrorResult, Selection};
+use crate::Backup;
+use crate::acls::AclPlan;
+use crate::format::{Checkpoint, Manifest};
+use crate::schemas::SchemaPlan;
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::mirror_state::{RestoreEntry, RestorePhase};
 use kavka_concepts::TopicPartition;
+use kavka_copying::completeness::{Judgement, OnLoss};
+use kavka_copying::destination::{Destination, Failures};
+use kavka_copying::selection::Selection;
+use kavka_copying::sentences::some_of;
+use kavka_copying::store::Store;
+use kavka_copying::{CopyError, CopyResult, refuse};
 use kavka_protocol::ErrorCode;
 use kavka_registry::client::RegistryClient;
 use kavka_shell::time::iso;
@@ -125,7 +125,7 @@ impl Target {
 
 impl Backup {
     /// Succeeds only when producers can write. Returns the checkpoint that it has taken.
-    pub fn restore<'a>(&'a self, settings: &'a Restoration) -> LocalBoxFuture<'a, MirrorResult<Checkpoint>> {
+    pub fn restore<'a>(&'a self, settings: &'a Restoration) -> LocalBoxFuture<'a, CopyResult<Checkpoint>> {
         Box::pin(async move {
             let cluster = settings.destination.clone();
             let restore = Restore {
@@ -162,7 +162,7 @@ impl Backup {
                     .filter(|it| it.is_copying() && unguarded.contains(&it.name))
                 {
                     let why = "It would lack some of its ACLs, which --accept-loss accepts.";
-                    restore.leave_out(target, MirrorError::Refused(why.to_owned()))?;
+                    restore.leave_out(target, CopyError::Refused(why.to_owned()))?;
                 }
                 restore.drop_unfinished(&mut targets);
                 Box::pin(schemas.apply(judgement)).await?;
@@ -194,7 +194,7 @@ impl Backup {
 }
 
 impl Restore<'_> {
-    async fn bring_back(&self, checkpoint: &Checkpoint, targets: &mut Vec<Target>) -> MirrorResult {
+    async fn bring_back(&self, checkpoint: &Checkpoint, targets: &mut Vec<Target>) -> CopyResult {
         Box::pin(self.reopen_for_new_groups(targets)).await?;
         Box::pin(self.create(targets)).await?;
         Box::pin(self.copy(checkpoint, targets)).await?;
@@ -216,11 +216,11 @@ impl Restore<'_> {
     }
 
     /// Lets the other topics go on without this one. An outage of the cluster ends the run instead.
-    fn set_aside(&self, name: &str, error: MirrorError) -> MirrorResult {
+    fn set_aside(&self, name: &str, error: CopyError) -> CopyResult {
         match error {
-            MirrorError::Destination(ref cause) if is_outage(cause.code()) => return Err(error),
-            MirrorError::Fatal(_) => return Err(error),
-            MirrorError::Stop(damage) => {
+            CopyError::Destination(ref cause) if is_outage(cause.code()) => return Err(error),
+            CopyError::Fatal(_) => return Err(error),
+            CopyError::Stop(damage) => {
                 self.backup.say(damage);
                 self.backup.remark(format!(
                     "Problem: The backup of {name} is damaged. `kavka backup verify` names all that is lost, and \
@@ -243,7 +243,7 @@ impl Restore<'_> {
     }
 
     /// Sets aside a topic that has got no record.
-    fn leave_out(&self, target: &Target, error: MirrorError) -> MirrorResult {
+    fn leave_out(&self, target: &Target, error: CopyError) -> CopyResult {
         self.note_as_empty(target);
         self.set_aside(&target.name, error)
     }
@@ -278,14 +278,14 @@ impl Restore<'_> {
     }
 
     /// What has expired looks like damage, and must not be skipped. This also fails if the store is down.
-    async fn check_not_expired(&self, checkpoint: &Checkpoint) -> MirrorResult {
+    async fn check_not_expired(&self, checkpoint: &Checkpoint) -> CopyResult {
         if self.backup.has_expired(checkpoint.number).await? {
             refuse!("{}", expiry_advice(checkpoint.at_ms));
         }
         Ok(())
     }
 
-    fn conclude(&self, checkpoint: &Checkpoint) -> MirrorResult {
+    fn conclude(&self, checkpoint: &Checkpoint) -> CopyResult {
         let verdict = self
             .judgement
             .borrow()

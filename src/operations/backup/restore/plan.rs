@@ -5,27 +5,25 @@ use std::collections::BTreeSet;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{Restore, Target};
-use crate::backup::budgets::REQUESTS_AT_ONCE;
-use crate::backup::findings::Wanted;
-use crate::backup::format::{Catalog, Checkpoint, Object};
-use crate::check::some_of;
-use crate::completeness::{Judgement, Kind, Part, Stage};
-use crate::configs;
-use crate::error::{At, refuse};
-use crate::fitness::{Durability, MIN_ISR, weaker_durability};
-use crate::positions::may_have_members;
-use crate::reading::may_be;
-use crate::settings::is_reserved;
-use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
+use crate::budgets::REQUESTS_AT_ONCE;
+use crate::findings::{Wanted, judge_checkpoint, judge_manifest};
+use crate::format::{Catalog, Checkpoint, Object};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::{RestoreEntry, RestorePhase};
 use kavka_concepts::copy_append::MARK_KEY;
+use kavka_copying::completeness::{Kind, Part, Stage};
+use kavka_copying::durability::{Durability, MIN_ISR, weaker_durability};
+use kavka_copying::positions::may_have_members;
+use kavka_copying::reading::may_be;
+use kavka_copying::selection::is_reserved;
+use kavka_copying::sentences::some_of;
+use kavka_copying::{At, CopyError, CopyResult, SIDE_BY_SIDE, configs, refuse};
 use kavka_shell::table::aligned;
 use kavka_shell::time::iso;
 use kavka_shell::units::bytes;
 
 impl Restore<'_> {
-    pub(super) async fn plan(&self) -> MirrorResult<(Checkpoint, Vec<Target>)> {
+    pub(super) async fn plan(&self) -> CopyResult<(Checkpoint, Vec<Target>)> {
         self.destination.check_takes_copies().await?;
         self.store.refresh().await?;
         let here = self.destination.metadata(None).await.at_destination()?;
@@ -97,7 +95,7 @@ impl Restore<'_> {
     }
 
     /// Leaves out each topic whose manifest cannot be read.
-    async fn read_targets(&self, checkpoint: &Checkpoint, catalog: &Catalog) -> MirrorResult<Vec<Target>> {
+    async fn read_targets(&self, checkpoint: &Checkpoint, catalog: &Catalog) -> CopyResult<Vec<Target>> {
         let reads = stream::iter(&catalog.topics)
             .map(async |(name, it)| (name, self.target(name, it.restorable(), checkpoint.at_ms).await));
         let (reads, mut targets): (Vec<_>, _) =
@@ -114,7 +112,7 @@ impl Restore<'_> {
                 true if self.settings.skips_damaged => self.backup.say(format!(
                     "Warning: {error} The topic is skipped, but another checkpoint may have it."
                 )),
-                true => self.set_aside(self.new_name(name), MirrorError::Stop(error.to_string()))?,
+                true => self.set_aside(self.new_name(name), CopyError::Stop(error.to_string()))?,
                 false => self.set_aside(self.new_name(name), error)?,
             }
         }
@@ -136,7 +134,7 @@ impl Restore<'_> {
     }
 
     /// Gives each target its replicas and configs, and notes where those promise less than the source's did.
-    async fn apply_settings(&self, targets: &mut [Target], here: &Metadata) -> MirrorResult {
+    async fn apply_settings(&self, targets: &mut [Target], here: &Metadata) -> CopyResult {
         let brokers = self.destination.broker_count().await?;
         let (default_min_isr, mut changes) = (self.destination.default_min_isr().await, Vec::new());
         for Target { name, manifest, .. } in targets {
@@ -152,11 +150,7 @@ impl Restore<'_> {
             let existing = here.topic(name).ok().and_then(|it| it.partitions.first());
             let replicas = existing.map_or(manifest.replicas.into(), |it| it.replicas.len() as i64);
             let replicas = Some(replicas).filter(|count| *count > 0);
-            // With a minimum above the brokers that run, the topic would take no records.
-            if let Some(min) = source
-                .min_isr_for(replicas)
-                .filter(|min| Some(*min) > default_min_isr && *min <= here.brokers.len() as i64)
-            {
+            if let Some(min) = source.min_isr_to_set(replicas, default_min_isr, &here.brokers) {
                 manifest
                     .configs
                     .entry(MIN_ISR.to_owned())
@@ -206,14 +200,14 @@ impl Restore<'_> {
             // Where there are schemas, their plan judges just the subjects that these topics need.
             has_schemas: settings.wants_schemas() && checkpoint.schemas.is_none(),
         };
-        judgement.merge(Judgement::of_checkpoint(checkpoint, catalog, &wanted));
+        judgement.merge(judge_checkpoint(checkpoint, catalog, &wanted));
         for Target { manifest, .. } in targets {
             let stage = if partial_copies.contains(&manifest.topic) {
                 Stage::Growing
             } else {
                 Stage::Final
             };
-            judgement.manifest(checkpoint, catalog, manifest, stage);
+            judge_manifest(&mut judgement, checkpoint, catalog, manifest, stage);
         }
         let trimmed = targets
             .iter()
@@ -231,7 +225,7 @@ impl Restore<'_> {
         self.settings.renames.get(name).map_or(name, String::as_str)
     }
 
-    fn check_names(&self, catalog: &Catalog) -> MirrorResult {
+    fn check_names(&self, catalog: &Catalog) -> CopyResult {
         if let Some(name) = self
             .settings
             .renames
@@ -253,7 +247,7 @@ impl Restore<'_> {
         Ok(())
     }
 
-    async fn target(&self, name: &str, object: &Object, at_ms: i64) -> MirrorResult<Target> {
+    async fn target(&self, name: &str, object: &Object, at_ms: i64) -> CopyResult<Target> {
         let manifest = self.backup.read_manifest(name, object).await?;
         let entry = RestoreEntry {
             backup: self.backup.url.clone(),
@@ -321,7 +315,7 @@ impl Restore<'_> {
     }
 
     /// Refuses each topic that exists, unless a restore of the same manifest has made it.
-    async fn find_begun(&self, targets: &mut [Target], here: &Metadata) -> MirrorResult {
+    async fn find_begun(&self, targets: &mut [Target], here: &Metadata) -> CopyResult {
         let claimed = targets.iter().map(|it| it.name.as_str()).filter(|name| {
             let state = self.store.state();
             here.topic(name).is_ok() && state.restores.get(*name).is_some_and(|it| it.id.is_none())
@@ -382,7 +376,7 @@ impl Restore<'_> {
         Ok(())
     }
 
-    async fn check_no_members(&self, targets: &[Target]) -> MirrorResult {
+    async fn check_no_members(&self, targets: &[Target]) -> CopyResult {
         let wanted = BTreeSet::from_iter(
             targets
                 .iter()

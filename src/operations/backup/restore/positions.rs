@@ -10,13 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{Restore, Target};
-use crate::backup::format::{Catalog, Checkpoint, Manifest, sha256};
-use crate::check::some_of;
-use crate::completeness::{Kind, OnLoss, Part};
-use crate::destination::may_pass;
-use crate::positions::{self, Group, Positions, TopicIds, about_own_offset, offset_in};
-use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
+use crate::format::{Catalog, Checkpoint, Manifest, sha256};
 use kavka_cluster_client::mirror_state::{Change, RestorePhase, SetbackEntry, State};
+use kavka_copying::completeness::{Kind, OnLoss, Part};
+use kavka_copying::destination::may_pass;
+use kavka_copying::positions::{self, Group, Positions, TopicIds, about_own_offset, offset_in};
+use kavka_copying::sentences::some_of;
+use kavka_copying::{CopyError, CopyResult, SIDE_BY_SIDE};
 use kavka_shell::time::iso;
 
 const SET_BACK: &str = "SetBackByRestore";
@@ -80,7 +80,7 @@ fn still_lacking<'s>(
         .filter(|topic| !whole.contains(topic))
 }
 
-fn unless_lost<T>(read: MirrorResult<T>) -> MirrorResult<Option<T>> {
+fn unless_lost<T>(read: CopyResult<T>) -> CopyResult<Option<T>> {
     match read {
         Err(error) if error.is_loss() => Ok(None),
         read => read.map(Some),
@@ -104,7 +104,7 @@ impl Restore<'_> {
 
     /// An earlier run may have finished a topic without some of the groups that this one chooses. Such a
     /// topic goes back to the phase `Opening`, in which a group gets just the positions that it lacks.
-    pub(super) async fn reopen_for_new_groups(&self, targets: &mut [Target]) -> MirrorResult {
+    pub(super) async fn reopen_for_new_groups(&self, targets: &mut [Target]) -> CopyResult {
         let mut done = Vec::from_iter(
             targets
                 .iter_mut()
@@ -143,7 +143,7 @@ impl Restore<'_> {
         catalog: &Catalog,
         topic: &str,
         folder: &str,
-    ) -> MirrorResult<Option<Manifest>> {
+    ) -> CopyResult<Option<Manifest>> {
         let object = catalog.topics.get(topic).map(|it| &it.manifest);
         match object.filter(|it| it.parts().is_ok_and(|key| key.folder == folder)) {
             Some(object) => unless_lost(self.backup.read_manifest(topic, object).await),
@@ -156,7 +156,7 @@ impl Restore<'_> {
         &self,
         taken: &Checkpoint,
         shortfalls: &Shortfalls,
-    ) -> MirrorResult<Option<(i64, Catalog)>> {
+    ) -> CopyResult<Option<(i64, Catalog)>> {
         let (backup, mut found) = (self.backup, None);
         let all = backup.timeline().await?.numbers;
         let mut numbers = &all[..all.partition_point(|it| *it < taken.number)];
@@ -188,7 +188,7 @@ impl Restore<'_> {
     }
 
     /// Sets back the positions on each target, if another topic lacks records.
-    pub(super) async fn avoid_shortfalls(&self, taken: &Checkpoint, targets: &mut [Target]) -> MirrorResult {
+    pub(super) async fn avoid_shortfalls(&self, taken: &Checkpoint, targets: &mut [Target]) -> CopyResult {
         let shortfalls = self.shortfalls.borrow().clone();
         let mut affected = Vec::from_iter(targets.iter_mut().filter(|it| {
             it.entry.phase != RestorePhase::Done && shortfalls.keys().any(|topic| *topic != it.manifest.topic)
@@ -227,12 +227,12 @@ impl Restore<'_> {
                 .manifest_in(catalog, &manifest.topic, &manifest.folder)
                 .await?;
             set_back(manifest, then.as_ref());
-            MirrorResult::Ok(())
+            CopyResult::Ok(())
         });
         steps.buffer_unordered(SIDE_BY_SIDE).try_collect().await
     }
 
-    async fn note_setback(&self, targets: &[&mut Target], shortfalls: &Shortfalls) -> MirrorResult {
+    async fn note_setback(&self, targets: &[&mut Target], shortfalls: &Shortfalls) -> CopyResult {
         let topics = Vec::from_iter(shortfalls.keys().cloned());
         let (key, setback) = (sha256(topics.join(",").as_bytes()), SetbackEntry { topics });
         let note = |state: &State| {
@@ -264,7 +264,7 @@ impl Restore<'_> {
 
     /// The positions that an earlier run has set back or could not commit, on topics that are writable. It
     /// also returns the groups that an outage hides.
-    async fn outstanding_positions(&self, targets: &[Target]) -> MirrorResult<(Positions, Vec<Group>)> {
+    async fn outstanding_positions(&self, targets: &[Target]) -> CopyResult<(Positions, Vec<Group>)> {
         let advancing = self.topics_to_advance(targets);
         let open = || targets.iter().filter(|it| !it.is_copying());
         let unfinished = BTreeSet::from_iter(
@@ -279,7 +279,7 @@ impl Restore<'_> {
         let read = async || {
             let found = positions::read(&self.destination, &groups, &topics).await;
             let failed = found.failed.iter();
-            let failures = failed.map(|(group, it)| (group.id.clone(), MirrorError::Destination(it.clone())));
+            let failures = failed.map(|(group, it)| (group.id.clone(), CopyError::Destination(it.clone())));
             let failures = failures.collect();
             Ok((found, failures))
         };
@@ -379,7 +379,7 @@ impl Restore<'_> {
     }
 
     /// A group that fails holds up no other. Returns true if none has.
-    pub(super) async fn commit_positions(&self, targets: &mut Vec<Target>) -> MirrorResult<bool> {
+    pub(super) async fn commit_positions(&self, targets: &mut Vec<Target>) -> CopyResult<bool> {
         let losses_before = self.judgement.borrow().losses().len();
         let (mut positions, mut delayed) = self.outstanding_positions(targets).await?;
         let names = BTreeSet::from_iter(positions.values().flat_map(|it| it.keys().cloned()));

@@ -8,16 +8,15 @@ use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
 use super::{Restore, Target};
-use crate::backup::Checkpoint;
-use crate::backup::format::{Piece, Span};
-use crate::backup::walk::{Step, Walk};
-use crate::batches::Copies;
-use crate::error::{At, refuse};
-use crate::reading::{Place, answer_for};
-use crate::{MirrorError, MirrorResult};
+use crate::Checkpoint;
+use crate::format::{Piece, Span};
+use crate::walk::{Step, Walk};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::{Change, PartitionEntry, RestoreEntry, RestorePhase, State};
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
+use kavka_copying::batches::Copies;
+use kavka_copying::reading::{Place, answer_for};
+use kavka_copying::{At, CopyError, CopyResult, refuse};
 use kavka_protocol::ErrorCode;
 use kavka_shell::units::bytes;
 
@@ -41,7 +40,7 @@ struct Filling<'a> {
 
 impl Restore<'_> {
     /// A topic that fails holds up no other.
-    pub(super) async fn copy(&self, checkpoint: &Checkpoint, targets: &[Target]) -> MirrorResult {
+    pub(super) async fn copy(&self, checkpoint: &Checkpoint, targets: &[Target]) -> CopyResult {
         // The gaps of a topic that an earlier run has filled also hold back the positions of this run.
         let seeks_gaps = targets.iter().any(|it| it.entry.phase != RestorePhase::Done);
         let needed = targets
@@ -98,17 +97,17 @@ impl Restore<'_> {
 }
 
 impl Filling<'_> {
-    async fn run(&self) -> MirrorResult {
+    async fn run(&self) -> CopyResult {
         let backup = self.restore.backup;
         loop {
             let Err(error) = Box::pin(self.attempt()).await else {
                 return Ok(());
             };
             let may_pass = match &error {
-                MirrorError::Destination(error) => {
+                CopyError::Destination(error) => {
                     error.code().is_retriable() || error.code() == ErrorCode::OffsetOutOfRange
                 }
-                error => matches!(error, MirrorError::Store(_)) && !error.is_loss(),
+                error => matches!(error, CopyError::Store(_)) && !error.is_loss(),
             };
             let since = self.failing_since.get().unwrap_or_else(Instant::now);
             if !may_pass || since.elapsed() > backup.seconds(PATIENCE_SECONDS) {
@@ -120,7 +119,7 @@ impl Filling<'_> {
     }
 
     /// Goes on from wherever the logs end.
-    async fn attempt(&self) -> MirrorResult {
+    async fn attempt(&self) -> CopyResult {
         if !self.target.is_copying() {
             for (end, partition) in self.ends.iter().zip(&self.target.manifest.partitions) {
                 end.set(partition.end);
@@ -155,7 +154,7 @@ impl Filling<'_> {
         Ok(())
     }
 
-    async fn take(&self, here: &Metadata, step: Step<'_>) -> MirrorResult {
+    async fn take(&self, here: &Metadata, step: Step<'_>) -> CopyResult {
         let damage = match step.copies {
             Ok(copies) => return self.append(here, &step.spans, copies).await,
             Err(damage) => damage,
@@ -170,7 +169,7 @@ impl Filling<'_> {
     }
 
     /// An earlier run may have skipped objects before it died, and only reading them again tells which.
-    async fn find_earlier_gaps(&self) -> MirrorResult {
+    async fn find_earlier_gaps(&self) -> CopyResult {
         let (backup, manifest) = (self.restore.backup, &self.target.manifest);
         let is_passed = |span: &Span| {
             span.start.max(manifest.partitions[span.partition].start) < self.ends[span.partition].get()
@@ -205,7 +204,7 @@ impl Filling<'_> {
             .note_shortfall(self.target, spans.iter().map(|it| (it.partition, it.start)));
     }
 
-    async fn logs(&self, here: &Metadata) -> MirrorResult<Vec<CopyAnswer>> {
+    async fn logs(&self, here: &Metadata) -> CopyResult<Vec<CopyAnswer>> {
         let names = Vec::from_iter(self.target.partitions());
         let answers = self.restore.destination.take_tickets(here, &names).await?;
         names
@@ -214,9 +213,9 @@ impl Filling<'_> {
             .collect()
     }
 
-    async fn skip(&self, here: &Metadata, spans: &[Span], damage: String) -> MirrorResult<Vec<Copies>> {
+    async fn skip(&self, here: &Metadata, spans: &[Span], damage: String) -> CopyResult<Vec<Copies>> {
         if !self.restore.settings.skips_damaged {
-            return Err(MirrorError::Stop(damage));
+            return Err(CopyError::Stop(damage));
         }
         self.restore.check_not_expired(self.checkpoint).await?;
         let Target { name, entry, .. } = self.target;
@@ -252,7 +251,7 @@ impl Filling<'_> {
 
     /// The marker of an open transaction may have been in a gap. The producer's next commit would then show
     /// it.
-    fn fillers(&self, gaps: &[Span], logs: &[CopyAnswer]) -> MirrorResult<Vec<Copies>> {
+    fn fillers(&self, gaps: &[Span], logs: &[CopyAnswer]) -> CopyResult<Vec<Copies>> {
         let fillers = gaps.iter().map(|gap| {
             let open = &logs[gap.partition].open_transactions;
             match Copies::of_gap(gap.start..gap.end, -1, open, self.restore.backup.clock.now_ms()) {
@@ -267,7 +266,7 @@ impl Filling<'_> {
         fillers.collect()
     }
 
-    async fn append(&self, here: &Metadata, spans: &[Span], copies: Vec<Copies>) -> MirrorResult {
+    async fn append(&self, here: &Metadata, spans: &[Span], copies: Vec<Copies>) -> CopyResult {
         let names = Vec::from_iter(spans.iter().map(|it| self.target.partition(it.partition)));
         let loads = BTreeMap::from_iter(
             spans

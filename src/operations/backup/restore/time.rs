@@ -5,23 +5,21 @@ use std::collections::BTreeSet;
 use tokio::time::{Instant, sleep};
 
 use super::{Restore, expiry_advice};
-use crate::backup::format::{Catalog, Checkpoint, Ending};
-use crate::backup::timeline::Timeline;
-use crate::check::some_of;
-use crate::clusters::cluster_id;
-use crate::completeness::{Kind, OnLoss, Part};
-use crate::error::{At, refuse};
-use crate::reading::may_be;
-use crate::{MirrorError, MirrorResult};
+use crate::format::{Catalog, Checkpoint, Ending};
+use crate::timeline::Timeline;
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::RestorePhase;
+use kavka_copying::completeness::{Kind, OnLoss, Part};
+use kavka_copying::reading::{cluster_id, may_be};
+use kavka_copying::sentences::some_of;
+use kavka_copying::{At, CopyError, CopyResult, refuse};
 use kavka_shell::time::iso;
 
 const DELETION_WAIT_SECONDS: u32 = 5;
 
 impl Restore<'_> {
     /// Without `--at`, it goes on with a restore that has begun, or takes the last time of a deleted topic.
-    pub(super) async fn choose_checkpoint(&self, here: &Metadata) -> MirrorResult<(Checkpoint, Catalog)> {
+    pub(super) async fn choose_checkpoint(&self, here: &Metadata) -> CopyResult<(Checkpoint, Catalog)> {
         let (backup, settings) = (self.backup, self.settings);
         let is_target = |name: &String| {
             settings.renames.values().any(|it| it == name)
@@ -38,7 +36,7 @@ impl Restore<'_> {
             None => Box::pin(self.await_deletions(here)).await?,
         };
         let mut checkpoint = match (backup.checkpoint_at(&timeline, at_ms).await, begun_ms) {
-            (Err(MirrorError::Refused(_)), Some(begun_ms)) if at_ms == Some(begun_ms) => {
+            (Err(CopyError::Refused(_)), Some(begun_ms)) if at_ms == Some(begun_ms) => {
                 refuse!("{}", expiry_advice(begun_ms))
             }
             (found, _) => found?,
@@ -100,7 +98,7 @@ impl Restore<'_> {
         begun: &Checkpoint,
         newest: &Checkpoint,
         here: &Metadata,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         if begun.number == newest.number {
             return Ok(());
         }
@@ -131,7 +129,7 @@ impl Restore<'_> {
         catalog: &Catalog,
         endings: &[Ending],
         at_ms: Option<i64>,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let (selection, patterns) = (&self.settings.selection, self.settings.selection.topic_patterns());
         let ending_now = endings
             .iter()
@@ -172,7 +170,7 @@ impl Restore<'_> {
 
     /// A running backup gives a deleted topic a last checkpoint, which takes it about a second. A restore
     /// that came before that would lack the records of up to one interval.
-    async fn await_deletions(&self, here: &Metadata) -> MirrorResult<Timeline> {
+    async fn await_deletions(&self, here: &Metadata) -> CopyResult<Timeline> {
         let (backup, began) = (self.backup, Instant::now());
         let own_id = Some(cluster_id(&self.destination).await.at_destination()?);
         loop {
@@ -197,7 +195,7 @@ impl Restore<'_> {
     }
 
     /// The chosen topics that the cluster no longer has, although `newest` is not their last checkpoint.
-    async fn unseen_deletions(&self, newest: &Checkpoint, here: &Metadata) -> MirrorResult<Vec<String>> {
+    async fn unseen_deletions(&self, newest: &Checkpoint, here: &Metadata) -> CopyResult<Vec<String>> {
         let Catalog {
             mut topics, endings, ..
         } = self.backup.read_document(&newest.catalog).await?;

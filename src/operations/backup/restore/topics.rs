@@ -8,16 +8,15 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::logs::outages_in;
 use super::{Restore, Target};
-use crate::completeness::OnLoss;
-use crate::configs::{self, POLICY, TOPICS_AT_ONCE, Values};
-use crate::destination::Failures;
-use crate::error::{At, refuse};
-use crate::reading::{Offsets, Place, about, id_of, may_be, offsets};
-use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE, retention};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::admin::topics::NewTopic;
 use kavka_cluster_client::mirror_state::{Change, RestoreEntry, RestorePhase, State};
 use kavka_concepts::copy_append::{CopyAppend, MARK, MARK_KEY};
+use kavka_copying::completeness::OnLoss;
+use kavka_copying::configs::{self, POLICY, TOPICS_AT_ONCE, Values};
+use kavka_copying::destination::Failures;
+use kavka_copying::reading::{Offsets, Place, about, id_of, may_be, offsets};
+use kavka_copying::{At, CopyError, CopyResult, SIDE_BY_SIDE, refuse, retention};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::LATEST;
 
@@ -25,13 +24,13 @@ use kavka_protocol::special_timestamps::LATEST;
 /// that are refused, and returns them.
 async fn refusals_in<'t>(
     targets: &[&'t Target],
-    step: impl AsyncFn(&[&Target]) -> MirrorResult,
-) -> MirrorResult<Vec<(&'t Target, MirrorError)>> {
+    step: impl AsyncFn(&[&Target]) -> CopyResult,
+) -> CopyResult<Vec<(&'t Target, CopyError)>> {
     let (mut refusals, mut waiting) = (Vec::new(), vec![targets]);
     while let Some(some) = waiting.pop().filter(|it| !it.is_empty()) {
         match step(some).await {
-            Err(MirrorError::Destination(error)) if !error.code().is_retriable() => match some {
-                [one] => refusals.push((*one, MirrorError::Destination(error))),
+            Err(CopyError::Destination(error)) if !error.code().is_retriable() => match some {
+                [one] => refusals.push((*one, CopyError::Destination(error))),
                 _ => waiting.extend(some.chunks(some.len().div_ceil(2))),
             },
             result => result?,
@@ -41,7 +40,7 @@ async fn refusals_in<'t>(
 }
 
 impl Restore<'_> {
-    pub(super) async fn create(&self, all: &mut Vec<Target>) -> MirrorResult {
+    pub(super) async fn create(&self, all: &mut Vec<Target>) -> CopyResult {
         // These are the entries on which the plan rests.
         let planned = self.store.state().restores.clone();
         self.store.create_if_absent(None).await?;
@@ -94,7 +93,7 @@ impl Restore<'_> {
         Ok(())
     }
 
-    async fn create_topic(&self, Target { name, manifest, .. }: &Target) -> MirrorResult {
+    async fn create_topic(&self, Target { name, manifest, .. }: &Target) -> CopyResult {
         let mut topic = NewTopic {
             name: name.clone(),
             partitions: Some(manifest.partitions.len() as i32),
@@ -115,7 +114,7 @@ impl Restore<'_> {
         }
     }
 
-    pub(super) async fn marked_among(&self, names: &[&str]) -> MirrorResult<BTreeSet<String>> {
+    pub(super) async fn marked_among(&self, names: &[&str]) -> CopyResult<BTreeSet<String>> {
         let mut marked = BTreeSet::new();
         for (name, values) in configs::describe(&self.destination, names, &[MARK_KEY])
             .await
@@ -127,7 +126,7 @@ impl Restore<'_> {
     }
 
     /// Stores the ids of the claimed topics, if they have the mark, no records and no other owner.
-    async fn confirm(&self, targets: &[&Target]) -> MirrorResult {
+    async fn confirm(&self, targets: &[&Target]) -> CopyResult {
         let names = Vec::from_iter(targets.iter().map(|it| it.name.as_str()));
         let here = self.destination.metadata(Some(&names)).await.at_destination()?;
         let partitions = Vec::from_iter(targets.iter().flat_map(|it| it.partitions()));
@@ -167,7 +166,7 @@ impl Restore<'_> {
     }
 
     /// The metadata of these very topics.
-    pub(super) async fn locate(&self, targets: &[&Target]) -> MirrorResult<Metadata> {
+    pub(super) async fn locate(&self, targets: &[&Target]) -> CopyResult<Metadata> {
         let names = Vec::from_iter(targets.iter().map(|it| it.name.as_str()));
         let here = self.destination.metadata(Some(&names)).await.at_destination()?;
         for Target { name, entry, .. } in targets {
@@ -184,7 +183,7 @@ impl Restore<'_> {
     }
 
     /// It fails if another restore of these topics is further.
-    pub(super) async fn advance(&self, targets: &[&Target], phase: RestorePhase) -> MirrorResult {
+    pub(super) async fn advance(&self, targets: &[&Target], phase: RestorePhase) -> CopyResult {
         let advance = |state: &State| {
             let changes = targets
                 .iter()
@@ -205,7 +204,7 @@ impl Restore<'_> {
 
     /// No topic becomes writable before all groups were given their positions. If one could not take them,
     /// the topics stay in the phase `Opening`, so that the next run tries again.
-    pub(super) async fn open(&self, targets: &mut Vec<Target>) -> MirrorResult {
+    pub(super) async fn open(&self, targets: &mut Vec<Target>) -> CopyResult {
         let has_all_groups = Box::pin(self.commit_positions(targets)).await?;
         let mut all = Vec::from_iter(targets.iter().filter(|it| it.entry.phase != RestorePhase::Done));
         self.advance(&all, RestorePhase::Opening).await?;
@@ -232,7 +231,7 @@ impl Restore<'_> {
         self.advance(&all, RestorePhase::Done).await
     }
 
-    async fn has_set_aside_a_finished_topic(&self) -> MirrorResult<bool> {
+    async fn has_set_aside_a_finished_topic(&self) -> CopyResult<bool> {
         if self.unfinished.borrow().is_empty() {
             return Ok(false);
         }
@@ -247,7 +246,7 @@ impl Restore<'_> {
         }))
     }
 
-    async fn unmark(&self, targets: &[&Target], wanted: &BTreeMap<String, Values>) -> MirrorResult<Failures> {
+    async fn unmark(&self, targets: &[&Target], wanted: &BTreeMap<String, Values>) -> CopyResult<Failures> {
         let here = self.locate(targets).await?;
         let wanted = targets
             .iter()
@@ -267,7 +266,7 @@ impl Restore<'_> {
     }
 
     /// This also proves that each log still ends where its manifest does.
-    pub(super) async fn raise_starts(&self, targets: &[Target]) -> MirrorResult {
+    pub(super) async fn raise_starts(&self, targets: &[Target]) -> CopyResult {
         let targets = Vec::from_iter(targets.iter().filter(|it| it.is_copying()));
         let all = BTreeMap::from_iter(
             targets
@@ -298,7 +297,7 @@ impl Restore<'_> {
 
     /// What replaces the mark, and the retention if it deletes nothing now or the user has asked for it. An
     /// earlier run may have created a topic with another `--config`, so this one's is set too.
-    async fn last_configs(&self, targets: &[&Target]) -> MirrorResult<BTreeMap<String, Values>> {
+    async fn last_configs(&self, targets: &[&Target]) -> CopyResult<BTreeMap<String, Values>> {
         // If an earlier run has opened a topic, its owner may have changed its configs since.
         let resumed = targets
             .iter()

@@ -10,9 +10,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) use plan::SchemaPlan;
 pub(crate) use reader::SchemaReader;
 
-use crate::MirrorResult;
-use crate::completeness::{Judgement, Kind, Part};
-use crate::error::refuse;
+use kavka_copying::completeness::{Judgement, Kind, Part};
+use kavka_copying::{CopyResult, refuse};
 use kavka_registry::client::SchemaText;
 use kavka_registry::copying::{SubjectConfig, context_and_name};
 
@@ -64,7 +63,7 @@ impl Schemas {
 
     /// Adds the versions of `newer`, and removes nothing. It fails if the registry has begun anew, so that an
     /// id or a version now means another schema.
-    pub fn extended_by(mut self, newer: Self) -> MirrorResult<Self> {
+    pub fn extended_by(mut self, newer: Self) -> CopyResult<Self> {
         let (mut texts, mut ids) = (BTreeMap::new(), BTreeMap::new());
         for (name, subject) in self.subjects.iter().chain(&newer.subjects) {
             for (number, Version { id, schema, .. }) in &subject.versions {

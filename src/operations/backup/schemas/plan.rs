@@ -10,18 +10,17 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{Schemas, Subject};
-use crate::backup::{Backup, Checkpoint};
-use crate::check::some_of;
-use crate::completeness::{Judgement, Kind, Part};
-use crate::error::{At, refuse};
 use crate::restore::{Restoration, Target};
-use crate::schemas::finding::Search;
-use crate::schemas::import::{REFERENCE_DEPTH_MAX, is_present, write_floor};
-use crate::schemas::rules::{ID_GAP, topic_of};
-use crate::schemas::unless_hidden;
-use crate::store::Store;
-use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
+use crate::{Backup, Checkpoint};
 use kavka_cluster_client::mirror_state::{Change, STATE_TOPIC, SubjectEntry, SubjectRestore};
+use kavka_copying::completeness::{Judgement, Kind, Part};
+use kavka_copying::schemas::finding::Search;
+use kavka_copying::schemas::rules::{ID_GAP, topic_of};
+use kavka_copying::schemas::unless_hidden;
+use kavka_copying::schemas::versions::{REFERENCE_DEPTH_MAX, is_present, write_floor};
+use kavka_copying::sentences::some_of;
+use kavka_copying::store::Store;
+use kavka_copying::{At, CopyError, CopyResult, SIDE_BY_SIDE, refuse};
 use kavka_registry::client::{RegistryCallError, RegistryClient, SubjectVersion};
 use kavka_registry::copying::{SubjectConfig, context_and_name};
 use kavka_shell::units::counted;
@@ -59,7 +58,7 @@ struct Choice<'a> {
 }
 
 impl<'a> Choice<'a> {
-    fn new(all: &'a Schemas, settings: &Restoration, targets: &[Target]) -> MirrorResult<Self> {
+    fn new(all: &'a Schemas, settings: &Restoration, targets: &[Target]) -> CopyResult<Self> {
         let mut choice = Self::default();
         let new_names = BTreeMap::from_iter(targets.iter().map(|it| (it.manifest.topic.as_str(), &it.name)));
         for (name, subject) in &all.subjects {
@@ -85,7 +84,7 @@ impl<'a> Choice<'a> {
         key: (String, u32),
         subject: &'a Subject,
         depth: usize,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let (name, number) = key.clone();
         self.subjects.entry(name.clone()).or_insert(subject);
         let Some(found) = subject.versions.get(&number) else {
@@ -127,14 +126,11 @@ impl<'a> Choice<'a> {
 }
 
 /// After a failure it still waits for the calls under way, which could otherwise overtake later ones.
-async fn for_each<T>(
-    items: impl IntoIterator<Item = T>,
-    call: impl AsyncFn(T) -> MirrorResult,
-) -> MirrorResult {
+async fn for_each<T>(items: impl IntoIterator<Item = T>, call: impl AsyncFn(T) -> CopyResult) -> CopyResult {
     let mut items = items.into_iter().peekable();
     while items.peek().is_some() {
         let calls = items.by_ref().take(SIDE_BY_SIDE).map(|item| call(item));
-        join_all(calls).await.into_iter().collect::<MirrorResult>()?;
+        join_all(calls).await.into_iter().collect::<CopyResult>()?;
     }
     Ok(())
 }
@@ -145,7 +141,7 @@ async fn new_entry(
     name: &str,
     is_new: bool,
     config: &SubjectConfig,
-) -> MirrorResult<SubjectRestore> {
+) -> CopyResult<SubjectRestore> {
     if let Some(mode) = registry.own_mode(name).await.at_destination()? {
         refuse!("{name} lacks versions, but has the mode {mode}. Delete that mode first.");
     }
@@ -170,7 +166,7 @@ impl SchemaPlan {
         settings: &Restoration,
         targets: &[Target],
         judgement: &RefCell<Judgement>,
-    ) -> MirrorResult<Self> {
+    ) -> CopyResult<Self> {
         let mut plan = Self {
             store: Store::new(settings.destination.clone(), backup.clock.clone()),
             registry: settings.registry.clone(),
@@ -194,7 +190,7 @@ impl SchemaPlan {
             }
             let search = Search {
                 cluster: &settings.destination,
-                side: MirrorError::Destination,
+                side: CopyError::Destination,
                 setting: "--schema-registry",
                 second: backup.second,
             };
@@ -227,7 +223,7 @@ impl SchemaPlan {
         backup: &Backup,
         registry: &RegistryClient,
         mut choice: Choice<'_>,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         // Any other web server answers "not found" too, and would look like an empty registry.
         registry.all_subjects().await.at_destination()?;
         self.store.refresh().await?;
@@ -242,7 +238,7 @@ impl SchemaPlan {
         let compared = stream::iter(by_subject).map(|(name, versions)| async move {
             let config = &subjects[&name].config;
             let here = match registry.all_versions(&name).await.at_destination() {
-                Err(MirrorError::Refused(why)) => refuse!("The subject {name} cannot be read. {why}"),
+                Err(CopyError::Refused(why)) => refuse!("The subject {name} cannot be read. {why}"),
                 here => here?,
             };
             let mut entry = store
@@ -266,7 +262,7 @@ impl SchemaPlan {
                     entry.to_delete.push(number);
                 }
             }
-            MirrorResult::Ok((name, entry.map(|it| (it, config.clone())), stays_deleted))
+            CopyResult::Ok((name, entry.map(|it| (it, config.clone())), stays_deleted))
         });
         let (compared, mut deleted): (Vec<_>, _) = (
             compared.buffered(SIDE_BY_SIDE).try_collect().await?,
@@ -301,7 +297,7 @@ impl SchemaPlan {
         }
     }
 
-    pub async fn apply(&self, judgement: &RefCell<Judgement>) -> MirrorResult {
+    pub async fn apply(&self, judgement: &RefCell<Judgement>) -> CopyResult {
         let Some(registry) = &self.registry else {
             return Ok(());
         };
@@ -335,8 +331,8 @@ impl SchemaPlan {
     }
 
     /// One subject must hold up neither the others nor any topic.
-    fn note_refusal(&self, subject: &str, result: MirrorResult) -> MirrorResult {
-        let Err(MirrorError::Refused(why)) = result else {
+    fn note_refusal(&self, subject: &str, result: CopyResult) -> CopyResult {
+        let Err(CopyError::Refused(why)) = result else {
             return result;
         };
         self.refusals
@@ -350,7 +346,7 @@ impl SchemaPlan {
         self.refusals.borrow().contains_key(subject)
     }
 
-    async fn change_entries(&self, change: &dyn Fn(&str, &SubjectRestore) -> Change) -> MirrorResult {
+    async fn change_entries(&self, change: &dyn Fn(&str, &SubjectRestore) -> Change) -> CopyResult {
         let all = Vec::from_iter(self.subjects.iter().filter(|(name, _)| !self.is_refused(name)));
         for subjects in all.chunks(ENTRIES_AT_ONCE) {
             self.store
@@ -361,7 +357,7 @@ impl SchemaPlan {
     }
 
     /// A version that the registry refuses does not keep out the others, nor any topic.
-    async fn import(&self, registry: &RegistryClient, judgement: &RefCell<Judgement>) -> MirrorResult {
+    async fn import(&self, registry: &RegistryClient, judgement: &RefCell<Judgement>) -> CopyResult {
         for_each(&self.subjects, async |(name, (entry, _))| {
             let mut begun = registry.begin_import(name).await;
             if begun.is_ok() && entry.sets_config {
@@ -376,7 +372,7 @@ impl SchemaPlan {
         for round in self.rounds(|it| it.is_missing && !self.is_refused(&it.version.subject)) {
             for_each(round, async |it| {
                 match registry.import(it).await.at_destination() {
-                    Err(MirrorError::Refused(why)) => {
+                    Err(CopyError::Refused(why)) => {
                         let text = format!("Version {} of {} is refused. {why}", it.version, it.subject);
                         judgement.borrow_mut().add(Kind::LeftOut, Part::Schemas, text);
                         Ok(())
@@ -442,7 +438,7 @@ impl SchemaPlan {
     }
 
     /// Keeps a new registry from giving out the ids that a later restore of the other topics needs.
-    async fn reserve_ids(&self, registry: &RegistryClient) -> MirrorResult {
+    async fn reserve_ids(&self, registry: &RegistryClient) -> CopyResult {
         let present = self
             .versions
             .iter()

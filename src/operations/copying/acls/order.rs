@@ -2,9 +2,8 @@
 
 use super::rules::{Acls, allows, overlap};
 use super::{ACLS_AT_ONCE, resources_of};
-use crate::MirrorResult;
-use crate::check::some_of;
-use crate::error::{At, refuse};
+use crate::sentences::some_of;
+use crate::{At, CopyResult, refuse};
 use kavka_cluster_client::admin::acls::ALL_ACLS;
 use kavka_cluster_client::{Cluster, ClusterError};
 use kavka_protocol::ErrorCode;
@@ -13,9 +12,9 @@ use kavka_security::acl::{AccessControlEntry, AclFilter};
 /// The ACLs that the destination has refused, such as those of a vendor's own kind, and those that depend on
 /// them.
 #[derive(Default)]
-pub(crate) struct Uncreated {
+pub struct Uncreated {
     pub acls: Acls,
-    pub first_error: Option<ClusterError>,
+    pub(crate) first_error: Option<ClusterError>,
 }
 
 fn filter_of(acl: &AccessControlEntry) -> AclFilter<'_> {
@@ -31,11 +30,11 @@ fn filter_of(acl: &AccessControlEntry) -> AclFilter<'_> {
 }
 
 /// An ACL that is refused holds up only those on the same resources.
-pub(crate) async fn change_in_order(
+pub async fn change_in_order(
     cluster: &Cluster,
     to_create: &[AccessControlEntry],
     to_delete: &[AccessControlEntry],
-) -> MirrorResult<Uncreated> {
+) -> CopyResult<Uncreated> {
     let (new_allows, new_denies): (Vec<_>, Vec<_>) = to_create.iter().cloned().partition(allows);
     let (old_allows, mut old_denies): (Vec<_>, Vec<_>) = to_delete.iter().cloned().partition(allows);
     let mut uncreated = Uncreated::default();
@@ -63,7 +62,7 @@ impl Uncreated {
     }
 
     /// Fails unless all were created.
-    pub fn check(&self) -> MirrorResult {
+    pub fn check(&self) -> CopyResult {
         match &self.first_error {
             Some(error) if !self.acls.is_empty() => refuse!(
                 "The destination does not take the ACLs on {}. {error}",
@@ -74,7 +73,7 @@ impl Uncreated {
     }
 }
 
-async fn create(cluster: &Cluster, acls: &[AccessControlEntry], uncreated: &mut Uncreated) -> MirrorResult {
+async fn create(cluster: &Cluster, acls: &[AccessControlEntry], uncreated: &mut Uncreated) -> CopyResult {
     for acls in acls.chunks(ACLS_AT_ONCE) {
         match cluster.create_acls(acls).await {
             Ok(()) => {}
@@ -96,7 +95,7 @@ async fn create(cluster: &Cluster, acls: &[AccessControlEntry], uncreated: &mut 
     Ok(())
 }
 
-async fn delete(cluster: &Cluster, acls: &[AccessControlEntry]) -> MirrorResult {
+async fn delete(cluster: &Cluster, acls: &[AccessControlEntry]) -> CopyResult {
     for acls in acls.chunks(ACLS_AT_ONCE) {
         let filters = Vec::from_iter(acls.iter().map(filter_of));
         cluster.delete_acls(&filters).await.at_destination()?;

@@ -8,11 +8,10 @@ use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
 use super::{Attempt, Copied, Failures, Member, Opened, Sink, Track};
-use crate::error::{At, refuse};
 use crate::matching::{Tail, Verdicts, match_tails_within};
 use crate::reading::session::fetch_alone;
 use crate::reading::{Place, answer_for, some_offsets};
-use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
+use crate::{At, CopyError, CopyResult, SIDE_BY_SIDE, refuse};
 use kavka_protocol::special_timestamps::EARLIEST;
 
 /// This bounds the size of the requests, and of one change of a mirror's state.
@@ -65,11 +64,7 @@ impl<S: Sink> Track<'_, S> {
         (!attempts.is_empty() || !names.is_empty()).then_some(attempts)
     }
 
-    async fn admit(
-        &self,
-        attempts: &[Attempt<S::Target>],
-        failures: &mut Failures<S::Target>,
-    ) -> MirrorResult {
+    async fn admit(&self, attempts: &[Attempt<S::Target>], failures: &mut Failures<S::Target>) -> CopyResult {
         let (members, copies): (Vec<_>, Vec<_>) =
             self.match_ends(attempts, failures).await?.into_iter().unzip();
         if members.is_empty() {
@@ -102,7 +97,7 @@ impl<S: Sink> Track<'_, S> {
         &self,
         attempts: &[Attempt<S::Target>],
         failures: &mut Failures<S::Target>,
-    ) -> MirrorResult<Vec<Matched<S>>> {
+    ) -> CopyResult<Vec<Matched<S>>> {
         let (source, matching_began) = (&self.following.source, Instant::now());
         let names = Vec::from_iter(attempts.iter().map(|it| it.name().clone()));
         let starts = some_offsets(source, &names, EARLIEST).await.at_source()?;
@@ -142,10 +137,10 @@ impl<S: Sink> Track<'_, S> {
             };
             match verdicts[member.attempt.name()].clone() {
                 // A recreated topic seems to have lost records, but the user must hear of its deletion.
-                Err(stop @ MirrorError::Stop(_)) => Err(fetch()
+                Err(stop @ CopyError::Stop(_)) => Err(fetch()
                     .await
                     .err()
-                    .filter(MirrorError::is_unknown_topic)
+                    .filter(CopyError::is_unknown_topic)
                     .unwrap_or(stop)),
                 // The copy's records will be deleted, so the start must be of this very topic.
                 Ok(()) if *offset > copied.end && copied.start < copied.end => fetch().await.map(drop),
@@ -168,7 +163,7 @@ impl<S: Sink> Track<'_, S> {
     /// epoch is at least that of the copy's last batch, it stops the copy only if a trusted broker names it.
     async fn confirm_losses(&self, tails: &[Tail<'_>], verdicts: &mut Verdicts) {
         let doubtful = Vec::from_iter(tails.iter().filter(|it| {
-            matches!(verdicts[&it.source.name], Err(MirrorError::Stop(_)))
+            matches!(verdicts[&it.source.name], Err(CopyError::Stop(_)))
                 && it.source_epoch.is_none_or(|epoch| epoch > it.source.epoch)
         }));
         if doubtful.is_empty() {

@@ -9,11 +9,10 @@ use futures_util::future::join;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Failures, Follower, Member, News, Sink, Track};
-use crate::error::At;
 use crate::reading::pace::{PAUSE_SECONDS_MAX, after_pause};
 use crate::reading::session::{Fetched, Session, fetch_together};
 use crate::reading::silence;
-use crate::{MirrorError, MirrorResult};
+use crate::{At, CopyError, CopyResult};
 use kavka_concepts::TopicPartition;
 use kavka_io::switches::{Rule, is_off};
 
@@ -25,7 +24,7 @@ const EMPTY_FETCHES_IN_A_SECOND_MAX: u32 = 50;
 
 /// What a probe has found at an offset.
 pub(super) type Probed<S> = (Rc<Member<S>>, i64, News);
-type AllNews = BTreeMap<TopicPartition, MirrorResult<News>>;
+type AllNews = BTreeMap<TopicPartition, CopyResult<News>>;
 
 impl<S: Sink> Track<'_, S> {
     pub(super) async fn keep_fetching(&self) -> Infallible {
@@ -106,7 +105,7 @@ impl<S: Sink> Track<'_, S> {
         }
     }
 
-    fn for_all(&self, news: impl Fn() -> MirrorResult<News>) -> AllNews {
+    fn for_all(&self, news: impl Fn() -> CopyResult<News>) -> AllNews {
         self.members
             .borrow()
             .keys()
@@ -114,7 +113,7 @@ impl<S: Sink> Track<'_, S> {
             .collect()
     }
 
-    fn note_fetched(&self, name: &TopicPartition, fetched: Fetched) -> MirrorResult<News> {
+    fn note_fetched(&self, name: &TopicPartition, fetched: Fetched) -> CopyResult<News> {
         if let Some(member) = self.members.borrow().get(name) {
             self.following
                 .during(&member.attempt, |it| it.on_fetched(name, &fetched))
@@ -216,7 +215,7 @@ impl<S: Sink> Track<'_, S> {
         if is_off(Rule::AwaitProofOfGap) && member.is_compacted && high_watermark > offset {
             return Some(high_watermark);
         }
-        let obstacle = MirrorError::Source(silence(member.attempt.name(), offset));
+        let obstacle = CopyError::Source(silence(member.attempt.name(), offset));
         let end = self
             .following
             .during(&member.attempt, |it| it.on_silence(high_watermark, obstacle))??;

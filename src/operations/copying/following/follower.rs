@@ -12,10 +12,9 @@
 
 use std::rc::Rc;
 
-use crate::error::refuse;
 use crate::reading::Place;
 use crate::reading::session::Fetched;
-use crate::{MirrorError, MirrorResult};
+use crate::{CopyError, CopyResult, refuse};
 use kavka_concepts::TopicPartition;
 
 /// A gap that the user accepts is passed after so many probes in a row have found nothing.
@@ -29,18 +28,18 @@ const BACK_OFF_ROUNDS_MAX: u32 = 32;
 pub(crate) type TrackId = (i32, Option<i32>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Route<T> {
+pub struct Route<T> {
     pub source: Place,
     pub copy: T,
     pub track: TrackId,
 }
 
 /// Each attempt has an allocation of its own, which tells it from earlier attempts on the same route.
-pub(crate) type Attempt<T> = Rc<Route<T>>;
+pub type Attempt<T> = Rc<Route<T>>;
 
 /// The offsets that a copy has.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Copied {
+pub struct Copied {
     pub start: i64,
     pub end: i64,
     /// As far as the sink knows, it has the marker of each transaction that begins below this offset.
@@ -49,7 +48,7 @@ pub(crate) struct Copied {
 
 /// Whether a copy has all that its source had at some time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Goal {
+pub enum Goal {
     Reached { seen_ms: i64 },
     Pending { since_ms: i64 },
 }
@@ -83,10 +82,10 @@ enum Flow {
 }
 
 #[derive(Debug)]
-pub(crate) struct Follower<T> {
+pub struct Follower<T> {
     copy_id: String,
     stage: Stage<T>,
-    obstacle: Option<MirrorError>,
+    obstacle: Option<CopyError>,
     copied: Copied,
     source_start: i64,
     source_end: Option<i64>,
@@ -128,7 +127,7 @@ impl<T: Clone + PartialEq> Follower<T> {
         &self.copy_id
     }
 
-    pub fn obstacle(&self) -> Option<&MirrorError> {
+    pub fn obstacle(&self) -> Option<&CopyError> {
         self.obstacle.as_ref()
     }
 
@@ -195,7 +194,7 @@ impl<T: Clone + PartialEq> Follower<T> {
     }
 
     /// Returns true if the route is new.
-    pub(super) fn on_route(&mut self, route: MirrorResult<Route<T>>) -> bool {
+    pub(super) fn on_route(&mut self, route: CopyResult<Route<T>>) -> bool {
         let is_new = route.as_ref().is_ok_and(|it| Some(it) != self.route());
         match route {
             Ok(route) if is_new => self.stage = Stage::Waiting(route),
@@ -245,13 +244,13 @@ impl<T: Clone + PartialEq> Follower<T> {
         self.repeats_match
     }
 
-    pub(super) fn on_failure(&mut self, error: MirrorError) {
+    pub(super) fn on_failure(&mut self, error: CopyError) {
         self.stage = self.route().cloned().map_or(Stage::Unrouted, Stage::Waiting);
         self.obstacle = Some(error);
     }
 
     /// A busy broker that reads from an object store may answer with -1 for both ends of the log.
-    pub(super) fn on_fetched(&mut self, name: &TopicPartition, fetched: &Fetched) -> MirrorResult {
+    pub(super) fn on_fetched(&mut self, name: &TopicPartition, fetched: &Fetched) -> CopyResult {
         let (fetching, knows_end) = (self.fetching(), fetched.high_watermark >= 0);
         let offset = fetching.offset;
         if fetched.log_start > offset {
@@ -296,7 +295,7 @@ impl<T: Clone + PartialEq> Follower<T> {
     /// Notes a probe that has got no batch. That proves nothing: an old broker's compaction can remove the
     /// last batches of a log, but a slow object store looks the same. Returns the end of what may be such a
     /// gap, once the silence has lasted. A log that grows has batches at its end, so the count begins anew.
-    pub(super) fn on_silence(&mut self, end: i64, obstacle: MirrorError) -> Option<i64> {
+    pub(super) fn on_silence(&mut self, end: i64, obstacle: CopyError) -> Option<i64> {
         let fetching = self.fetching();
         if (0..=fetching.offset).contains(&end) {
             return None;

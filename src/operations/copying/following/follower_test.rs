@@ -16,8 +16,8 @@ fn route(epoch: i32) -> Route<()> {
     }
 }
 
-fn error() -> MirrorError {
-    MirrorError::Refused("It waits.".to_owned())
+fn error() -> CopyError {
+    CopyError::Refused("It waits.".to_owned())
 }
 
 fn copied_to(end: i64) -> Copied {
@@ -37,7 +37,7 @@ fn fetching_at_10() -> (Follower<()>, Attempt<()>) {
     (follower, attempt)
 }
 
-fn answer(follower: &mut Follower<()>, log_start: i64, high_watermark: i64) -> MirrorResult {
+fn answer(follower: &mut Follower<()>, log_start: i64, high_watermark: i64) -> CopyResult {
     follower.on_fetched(
         route(5).name(),
         &Fetched {

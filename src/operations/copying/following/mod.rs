@@ -31,18 +31,20 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-pub(crate) use follower::{Attempt, Copied, Follower, Goal, Route, TrackId};
+pub(crate) use follower::TrackId;
+pub use follower::{Attempt, Copied, Follower, Goal, Route};
 
 use crate::matching::Tail;
 use crate::reading::pace::Pace;
 use crate::reading::trust::Trust;
-use crate::{MirrorError, MirrorResult};
+use crate::{CopyError, CopyResult};
 use kavka_cluster_client::Cluster;
 use kavka_concepts::TopicPartition;
 use kavka_io::clock::Clock;
 
 /// Each call is for the partitions of one track.
-pub(crate) trait Sink: Sized {
+#[allow(async_fn_in_trait)] // A copy runs on one thread.
+pub trait Sink: Sized {
     /// Where the copy of a partition lies.
     type Target: Clone + PartialEq;
     /// What the sink keeps for the length of one attempt.
@@ -53,17 +55,15 @@ pub(crate) trait Sink: Sized {
     fn trust(&self) -> &Trust<'_>;
 
     /// Finds the end of each copy, to which no earlier attempt may add afterwards.
-    async fn open(
-        &self,
-        attempts: &[Attempt<Self::Target>],
-    ) -> MirrorResult<Vec<MirrorResult<Opened<'_, Self>>>>;
+    async fn open(&self, attempts: &[Attempt<Self::Target>])
+    -> CopyResult<Vec<CopyResult<Opened<'_, Self>>>>;
 
     /// Each copy is a prefix of its source, and goes on at the given offset. That lies beyond the copy's end
     /// if the source has deleted what is between.
     async fn admit(
         &self,
         members: &[(Rc<Member<Self>>, i64)],
-    ) -> MirrorResult<Vec<MirrorResult<Option<Self::Load>>>>;
+    ) -> CopyResult<Vec<CopyResult<Option<Self::Load>>>>;
 
     /// Takes what the source had at `offset` when it was asked, and returns the next offset. Once a second,
     /// it is also called for each partition without news.
@@ -73,25 +73,25 @@ pub(crate) trait Sink: Sized {
         offset: i64,
         news: News,
         asked_ms: i64,
-    ) -> MirrorResult<(i64, Option<Self::Load>)>;
+    ) -> CopyResult<(i64, Option<Self::Load>)>;
 
     /// It runs beside the next fetch, whose response is not taken before it returns.
     async fn write(&self, loads: Vec<Self::Load>) -> Failures<Self::Target>;
 
     /// The partition is admitted again, unless this ends its copy.
-    async fn on_failure(&self, route: &Route<Self::Target>, error: MirrorError);
+    async fn on_failure(&self, route: &Route<Self::Target>, error: CopyError);
 }
 
-pub(crate) type Failures<T> = Vec<(Attempt<T>, MirrorError)>;
+pub type Failures<T> = Vec<(Attempt<T>, CopyError)>;
 
-pub(crate) struct Opened<'a, S: Sink> {
+pub struct Opened<'a, S: Sink> {
     pub log: S::Log,
     pub copied: Copied,
     pub tail: Tail<'a>,
 }
 
 /// A partition whose end has matched its source.
-pub(crate) struct Member<S: Sink> {
+pub struct Member<S: Sink> {
     pub attempt: Attempt<S::Target>,
     pub log: S::Log,
     /// True if the source's log began before the copy's when they were matched.
@@ -104,14 +104,14 @@ pub(crate) struct Member<S: Sink> {
     matching_began: Instant,
 }
 
-pub(crate) enum News {
+pub enum News {
     /// There may be none, and the last may be torn.
     Batches(Bytes),
     /// The source serves nothing up to this offset, and the user has accepted that.
     GapTo(i64),
 }
 
-pub(crate) struct Following<T> {
+pub struct Following<T> {
     /// Its calls must not wait long for one partition.
     source: Cluster,
     pace: Pace,
@@ -226,7 +226,7 @@ impl<T: Clone + PartialEq> Following<T> {
     /// Follows just these partitions, each with the id of its copy. Returns true if any has a new route.
     pub fn set_routes<'a>(
         &self,
-        routes: impl IntoIterator<Item = (TopicPartition, &'a str, MirrorResult<Route<T>>)>,
+        routes: impl IntoIterator<Item = (TopicPartition, &'a str, CopyResult<Route<T>>)>,
     ) -> bool {
         let table = &mut *self.table.borrow_mut();
         let (mut old, mut has_new_route) = (std::mem::take(&mut table.followers), false);

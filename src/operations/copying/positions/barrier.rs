@@ -12,7 +12,7 @@ use kavka_concepts::TopicPartition;
 use kavka_io::switches::{Rule, is_off};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct LogEnd {
+pub struct LogEnd {
     pub offset: i64,
     /// A leader epoch that the source had after the offset was read.
     pub epoch: i32,
@@ -28,7 +28,7 @@ impl LogEnd {
 
 /// How far the copy of one partition is. The default is that of a partition which is not begun.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Reached {
+pub struct Reached {
     pub copied_end: i64,
     /// All transactions that begin below this offset have their markers in the copy.
     pub decided_end: i64,
@@ -39,7 +39,7 @@ pub(crate) struct Reached {
 
 /// Why a partition has not passed its end. The later ones are less likely to end by themselves.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Wait {
+pub enum Wait {
     Lag,
     OpenTransaction { first_offset: i64 },
     Unmatched,
@@ -49,14 +49,14 @@ pub(crate) enum Wait {
 
 /// The partition with the gravest cause, and the offsets that all partitions lack together.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Holdup {
+pub struct Holdup {
     pub name: TopicPartition,
     pub wait: Wait,
     pub offsets_left: i64,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Barrier {
+pub struct Barrier {
     pub ends: BTreeMap<TopicPartition, LogEnd>,
 }
 

@@ -7,18 +7,17 @@ use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
 use super::{Failures, Group, GroupPositions, Positions};
-use crate::MirrorResult;
 use crate::destination::{Destination, FAIL_OVER_SECONDS, may_pass};
-use crate::error::{At, refuse};
+use crate::{At, CopyResult, refuse};
 use kavka_cluster_client::{ByPartition, ClusterResult};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 
 /// No coordinator can fence a copier. So it sends a commit only for this long after the state has allowed it,
 /// and a promotion waits longer before it commits.
-pub(crate) const COMMIT_SECONDS: u32 = 2;
+pub const COMMIT_SECONDS: u32 = 2;
 /// So many groups can be committed well within that time.
-pub(crate) const GROUPS_AT_ONCE: usize = 200;
+pub const GROUPS_AT_ONCE: usize = 200;
 const COMMITS_IN_FLIGHT: usize = 16;
 /// A promotion or a restore that was paused for this long must make sure that no other has finished.
 const FENCE_SECONDS: u32 = 10;
@@ -43,8 +42,8 @@ impl Destination {
     pub async fn commit_all(
         &self,
         mut positions: Positions,
-        fence: impl AsyncFn() -> MirrorResult,
-    ) -> MirrorResult<Failures> {
+        fence: impl AsyncFn() -> CopyResult,
+    ) -> CopyResult<Failures> {
         let (mut failures, mut last_progress) = (Failures::new(), Instant::now());
         while !positions.is_empty() && last_progress.elapsed() < self.second * FAIL_OVER_SECONDS {
             let mut open = Vec::from_iter(std::mem::take(&mut positions));
@@ -87,7 +86,7 @@ impl Destination {
     }
 
     /// An offset whose metadata is refused is committed without it, or the group could skip records.
-    async fn commit_group(&self, group: &Group, positions: &GroupPositions) -> MirrorResult {
+    async fn commit_group(&self, group: &Group, positions: &GroupPositions) -> CopyResult {
         let mut commits = Vec::from_iter(
             positions
                 .iter()
@@ -109,7 +108,7 @@ impl Destination {
         Ok(())
     }
 
-    async fn commit_in_parts(&self, group: &Group, mut commits: &[Commit]) -> MirrorResult<ByPartition<()>> {
+    async fn commit_in_parts(&self, group: &Group, mut commits: &[Commit]) -> CopyResult<ByPartition<()>> {
         let (mut results, mut count_max) = (ByPartition::new(), usize::MAX);
         while !commits.is_empty() {
             let mut bytes = 0;
@@ -141,7 +140,7 @@ impl Destination {
     }
 }
 
-fn explain<T>(group: &Group, result: ClusterResult<T>) -> MirrorResult<T> {
+fn explain<T>(group: &Group, result: ClusterResult<T>) -> CopyResult<T> {
     match result.as_ref().map_err(|error| error.code()) {
         Err(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup | ErrorCode::RebalanceInProgress) => {
             refuse!(

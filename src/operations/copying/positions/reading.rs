@@ -2,17 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Group, GroupHere, GroupPositions, Positions, TopicIds, offset_in, stored_at};
-use crate::acls::guards::naming;
-use crate::check::some_of;
+use super::{Group, GroupPositions, Positions, TopicIds};
 use crate::completeness::{Judgement, Kind, Part};
-use crate::error::At;
 use crate::reading::{old_beginnings, partitions_of};
-use crate::settings::Selection;
-use crate::{Mirror, MirrorResult};
+use crate::selection::Selection;
+use crate::sentences::naming;
 use kavka_cluster_client::admin::acls::ALL_ACLS;
 use kavka_cluster_client::admin::groups::{CommittedOffset, GroupOffsets, ListedGroup};
-use kavka_cluster_client::mirror_state::{Phase, State};
 use kavka_cluster_client::{ByGroup, Cluster, ClusterError, ClusterResult, Metadata, Route};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
@@ -21,10 +17,10 @@ use kavka_protocol::messages::DescribeClusterRequest;
 use kavka_security::acl::{AclFilter, AclOperation};
 
 /// A running copy asks so often whether groups may be hidden from it.
-pub(crate) const HIDDEN_GROUPS_SECONDS: u32 = 30;
+pub const HIDDEN_GROUPS_SECONDS: u32 = 30;
 
 /// What could be read, and the errors of the other groups.
-pub(crate) struct PositionsRead {
+pub struct PositionsRead {
     pub positions: Positions,
     pub failed: BTreeMap<Group, ClusterError>,
     /// Why the list of groups may have lacked some.
@@ -46,78 +42,15 @@ impl PositionsRead {
     }
 }
 
-/// What the destination has of some groups.
-pub(crate) struct GroupsHere {
-    pub read: PositionsRead,
-    running: BTreeSet<String>,
-}
-
-impl GroupsHere {
-    /// Returns `None` for a group that could not be read.
-    pub fn group(&self, group: &Group, state: &State, topics: &TopicIds) -> Option<GroupHere> {
-        if self.read.failed.contains_key(group) {
-            return None;
-        }
-        let found = self.read.positions.get(group).cloned().unwrap_or_default();
-        let stored = |name: &TopicPartition| stored_at(state, topics, group, name);
-        // A reversal cannot take over the old positions of a group that is denied or hidden just then.
-        let here = GroupHere::new(found, stored).adopting(|name, offset| {
-            let is_owed = stored(name).is_some_and(|it| it.owed.is_some());
-            stored(name).is_none_or(|it| it.offset.is_none())
-                && (is_owed || is_read_only(state, name))
-                && precedes_reversal(state, name, offset)
-        });
-        Some(if self.running.contains(&group.id) {
-            here.with_members()
-        } else {
-            here
-        })
-    }
-
-    pub async fn read(cluster: &Cluster, groups: &[Group], topics: &TopicIds) -> Self {
-        // If the list lacks a group with members, its coordinator still refuses to change its positions.
-        let (mut listed, _) = Box::pin(cluster.list_reachable_groups())
-            .await
-            .unwrap_or_default();
-        listed.retain(may_have_members);
-        Self {
-            read: read(cluster, groups, topics).await,
-            running: listed.into_iter().map(|it| it.group_id).collect(),
-        }
-    }
-}
-
-fn is_read_only(state: &State, name: &TopicPartition) -> bool {
-    let entry = state.topics.get(&*name.topic);
-    entry.is_some_and(|it| matches!(it.phase, Phase::Copying | Phase::Sealing))
-}
-
-/// True if the partition had reached this offset before it was copied back. A reversal notes its first epoch
-/// at the last record, which lies one below the position of a group that has read all.
-pub(crate) fn precedes_reversal(state: &State, name: &TopicPartition, offset: i64) -> bool {
-    let was_reversed = state.topics.get(&*name.topic).is_some_and(|it| it.reversals > 0);
-    was_reversed
-        && state
-            .partition(name)
-            .is_some_and(|it| match it.epochs.is_empty() {
-                // Nothing was copied, so all records are old until applications can write.
-                true => is_read_only(state, name),
-                false => it
-                    .epochs
-                    .iter()
-                    .all(|start| offset <= start.offset.saturating_add(1)),
-            })
-}
-
 /// An old broker lists no states.
-pub(crate) fn may_have_members(group: &ListedGroup) -> bool {
+pub fn may_have_members(group: &ListedGroup) -> bool {
     !["empty", "dead"].contains(&group.state.to_lowercase().as_str())
 }
 
 /// Whether a topic had records at some time. That tells a topic that was just chosen or has just become
 /// visible from one that was just created. A topic has the greatest age among its partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Age {
+pub enum Age {
     Young,
     /// The topic was deleted, or the broker has not heard of it yet. The next look will tell.
     Absent,
@@ -127,7 +60,7 @@ pub(crate) enum Age {
 }
 
 /// It judges by the timestamps of the first records.
-pub(crate) async fn ages_at<'t>(
+pub async fn ages_at<'t>(
     cluster: &Cluster,
     metadata: &Metadata,
     topics: &[&'t str],
@@ -153,7 +86,7 @@ pub(crate) async fn ages_at<'t>(
 
 /// Without Describe on the cluster, a list of groups silently lacks those that the user may not describe.
 /// That is a loss, unless the user has named all groups and may describe each.
-pub(crate) async fn hidden_groups(cluster: &Cluster, selection: &Selection) -> ClusterResult<Judgement> {
+pub async fn hidden_groups(cluster: &Cluster, selection: &Selection) -> ClusterResult<Judgement> {
     let request = |_| DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
     let sees_all = match Box::pin(cluster.call(Route::Any, request, Ok)).await {
         Ok(it) if it.error_code == 0 && it.cluster_authorized_operations >= 0 => {
@@ -203,13 +136,13 @@ fn ids_of(groups: &[Group], is_wanted: fn(&&Group) -> bool) -> Vec<String> {
     groups.iter().filter(is_wanted).map(|it| it.id.clone()).collect()
 }
 
-pub(crate) async fn read(cluster: &Cluster, groups: &[Group], topics: &TopicIds) -> PositionsRead {
+pub async fn read(cluster: &Cluster, groups: &[Group], topics: &TopicIds) -> PositionsRead {
     let committed = Box::pin(cluster.offsets_of_groups(&ids_of(groups, |it| !it.is_share_group))).await;
     with_share_groups(cluster, groups, topics, committed).await
 }
 
 /// Like [`read`], but a position that an open transaction may still change is an error.
-pub(crate) async fn read_stable(cluster: &Cluster, groups: &[Group], topics: &TopicIds) -> PositionsRead {
+pub async fn read_stable(cluster: &Cluster, groups: &[Group], topics: &TopicIds) -> PositionsRead {
     let committed =
         Box::pin(cluster.stable_offsets_of_groups(&ids_of(groups, |it| !it.is_share_group))).await;
     with_share_groups(cluster, groups, topics, committed).await
@@ -272,7 +205,7 @@ async fn coordinator_epochs(cluster: &Cluster) -> ClusterResult<Vec<Option<i32>>
 
 impl Selection {
     /// The chosen groups of a cluster that can have positions.
-    pub(crate) async fn groups_of(&self, cluster: &Cluster) -> ClusterResult<Vec<ListedGroup>> {
+    pub async fn groups_of(&self, cluster: &Cluster) -> ClusterResult<Vec<ListedGroup>> {
         let mut groups = Box::pin(cluster.list_groups()).await?;
         groups.retain(|it| self.has_group(&it.group_id));
         // Kafka Connect and schema registries use groups only to find each other.
@@ -282,7 +215,7 @@ impl Selection {
 
     /// Like `groups_of`, and also says why the list may lack some. No broker lists a group whose coordinator
     /// is down, and none may list one that moves while the brokers are asked.
-    pub(crate) async fn list_groups(
+    pub async fn list_groups(
         &self,
         cluster: &Cluster,
     ) -> ClusterResult<(Vec<ListedGroup>, Option<ClusterError>)> {
@@ -302,7 +235,7 @@ impl Selection {
 
     /// Reads the positions of all chosen groups. A list can lack those whose coordinator is moving, so the
     /// `known` ones are asked for in any case.
-    pub(crate) async fn read_positions(
+    pub async fn read_positions(
         &self,
         cluster: &Cluster,
         mut known: BTreeSet<Group>,
@@ -314,91 +247,5 @@ impl Selection {
         known.extend(listed.iter().map(Group::from));
         let read = Box::pin(read(cluster, &Vec::from_iter(known), topics)).await;
         Ok(PositionsRead { unlisted, ..read })
-    }
-}
-
-impl Mirror {
-    /// A coordinator leaves out the positions on a topic that the user may not describe. If they counted as
-    /// gone, the mirror would forget which commits are its own. So their groups count as unreadable.
-    pub(crate) async fn fail_hidden_positions(
-        &self,
-        wanted: &Positions,
-        topics: &TopicIds,
-        here: &mut PositionsRead,
-    ) -> MirrorResult {
-        let all = wanted
-            .iter()
-            .flat_map(|(group, it)| it.keys().map(move |name| (group, name)));
-        let vanished = Vec::from_iter(all.filter(|(group, name)| {
-            offset_in(&here.positions, group, name).is_none()
-                && stored_at(&self.state(), topics, group, name).is_some_and(|it| it.offset.is_some())
-        }));
-        if vanished.is_empty() {
-            return Ok(());
-        }
-        let names = Vec::from_iter(BTreeSet::from_iter(vanished.iter().map(|(_, name)| &*name.topic)));
-        let copy = self.destination.metadata(Some(&names)).await.at_destination()?;
-        for (group, name) in vanished {
-            if let Err(error) = copy.topic(&name.topic)
-                && error.code() == ErrorCode::TopicAuthorizationFailed
-            {
-                here.failed.insert(group.clone(), error);
-            }
-        }
-        Ok(())
-    }
-
-    /// Names the groups that read these topics, but that the mirror's file leaves out.
-    pub(crate) async fn unchosen_groups(&self, topics: &TopicIds) -> MirrorResult<Option<String>> {
-        let listed = Box::pin(self.source.list_groups()).await.at_source()?;
-        let groups = Vec::from_iter(
-            listed
-                .iter()
-                .filter(|it| !self.settings.has_group(&it.group_id))
-                .map(Group::from),
-        );
-        let found = read(&self.source, &groups, topics).await.positions;
-        Ok((!found.is_empty()).then(|| {
-            format!(
-                "The file leaves out groups that read these topics, so they get no committed offsets: {}.",
-                some_of(found.into_keys().map(|it| it.id))
-            )
-        }))
-    }
-}
-
-#[cfg(test)]
-mod reading_test {
-    use super::*;
-    use kavka_cluster_client::mirror_state::{EpochStart, PartitionEntry, TopicEntry};
-
-    #[test]
-    fn position_at_the_end_of_a_reversed_log_precedes_the_reversal() {
-        let topic = TopicEntry {
-            mirror: "move".to_owned(),
-            source_id: None,
-            id: Some("id".to_owned()),
-            max_message_bytes: String::new(),
-            reversals: 1,
-            phase: Phase::Copying,
-            loss: None,
-            had_caught_up: false,
-        };
-        let epochs = vec![EpochStart {
-            source_epoch: 0,
-            offset: 8,
-            leader_epoch: 0,
-        }];
-        let mut state = State::default();
-        state.topics.insert("orders".to_owned(), topic);
-        state.partitions.insert(
-            "id/0".to_owned(),
-            PartitionEntry {
-                epochs,
-                ..PartitionEntry::default()
-            },
-        );
-        let precedes = |offset| precedes_reversal(&state, &TopicPartition::new("orders", 0), offset);
-        assert_eq!([8, 9, 10].map(precedes), [true, true, false]);
     }
 }

@@ -7,7 +7,7 @@ use futures_util::future::try_join_all;
 
 use super::witnesses::{self, disagreement, list_of};
 use super::{id_of, is_deleted, is_still_shown};
-use crate::settings::Selection;
+use crate::selection::Selection;
 use kavka_cluster_client::mirror_state::STATE_TOPIC;
 use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Partition, Topic};
 use kavka_concepts::TopicPartition;
@@ -15,7 +15,7 @@ use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
 
 /// It needs an answer from each listed broker, because a silent one may be the only one that is not cut off.
 /// A disagreement on the chosen topics, the coordinators or the state is the error `LeaderNotAvailable`.
-pub(crate) async fn confirmed_metadata(cluster: &Cluster, selection: &Selection) -> ClusterResult<Metadata> {
+pub async fn confirmed_metadata(cluster: &Cluster, selection: &Selection) -> ClusterResult<Metadata> {
     let listed = cluster.nodes().await?;
     let mut addresses = witnesses::choose_some(&listed);
     addresses.extend(Box::pin(witnesses::find_further(cluster, &listed, &addresses)).await?);
@@ -53,7 +53,7 @@ pub(crate) async fn confirmed_metadata(cluster: &Cluster, selection: &Selection)
 }
 
 /// The `later` metadata comes from one broker, which may have missed an election that `confirmed` shows.
-pub(crate) fn newest_epoch(name: &TopicPartition, confirmed: &Topic, later: &Metadata) -> ClusterResult<i32> {
+pub fn newest_epoch(name: &TopicPartition, confirmed: &Topic, later: &Metadata) -> ClusterResult<i32> {
     let known = confirmed
         .partitions
         .get(name.partition as usize)

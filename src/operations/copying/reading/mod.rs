@@ -14,13 +14,13 @@
 //! *agreement* begins with a confirmation, and ends when the client hears of another list of brokers. It is
 //! *in doubt* once a later confirmation has failed.
 
-pub(crate) mod confirmation;
+pub mod confirmation;
 pub(crate) mod pace;
-pub(crate) mod records;
-pub(crate) mod session;
-pub(crate) mod trust;
-pub(crate) mod vanished;
-pub(crate) mod witnesses;
+pub mod records;
+pub mod session;
+pub mod trust;
+pub mod vanished;
+pub mod witnesses;
 #[cfg(test)]
 mod witnesses_test;
 
@@ -36,17 +36,19 @@ use kavka_cluster_client::{
 use kavka_concepts::TopicPartition;
 use kavka_concepts::ids::uuid_text;
 use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::MetadataRequest;
 use kavka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use kavka_protocol::messages::{BrokerId, OffsetForLeaderEpochRequest};
+use kavka_protocol::special_timestamps::EARLIEST;
 use kavka_protocol::special_timestamps::LATEST;
 
-pub(crate) type Offsets = BTreeMap<TopicPartition, i64>;
+pub type Offsets = BTreeMap<TopicPartition, i64>;
 
 /// A partition under one leader. A request to it fails once that has changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place {
+pub struct Place {
     pub name: TopicPartition,
     /// An old broker gives the nil id, and the epoch -1.
     pub topic_id: Uuid,
@@ -68,11 +70,11 @@ impl Place {
     }
 }
 
-pub(crate) fn about(subject: impl std::fmt::Display, error: &ClusterError) -> ClusterError {
+pub fn about(subject: impl std::fmt::Display, error: &ClusterError) -> ClusterError {
     ClusterError::api(error.code(), format!("{subject}: {error}"))
 }
 
-pub(crate) fn silence(name: &TopicPartition, offset: i64) -> ClusterError {
+pub fn silence(name: &TopicPartition, offset: i64) -> ClusterError {
     ClusterError::Unanswered(format!(
         "{name} does not serve offset {offset} yet. Its storage may be slow. If instead compaction has removed \
          the last records of that log, write one more to it, or give --accept-gaps {}.",
@@ -80,28 +82,28 @@ pub(crate) fn silence(name: &TopicPartition, offset: i64) -> ClusterError {
     ))
 }
 
-pub(crate) fn accepted_gap(name: &TopicPartition, offsets: Range<i64>) -> String {
+pub fn accepted_gap(name: &TopicPartition, offsets: Range<i64>) -> String {
     let (first, last) = (offsets.start, offsets.end - 1);
     format!("Warning: The offsets {first} to {last} of {name} are left out, as --accept-gaps allows.")
 }
 
 /// The id as the state holds it.
-pub(crate) fn id_of(topic: &Topic) -> Option<String> {
+pub fn id_of(topic: &Topic) -> Option<String> {
     (!topic.id.is_nil()).then(|| uuid_text(topic.id))
 }
 
 /// False only if ids prove that this is another topic.
-pub(crate) fn may_be(topic: &Topic, id: &Option<String>) -> bool {
+pub fn may_be(topic: &Topic, id: &Option<String>) -> bool {
     id.is_none() || topic.id.is_nil() || id_of(topic) == *id
 }
 
 /// False if the topic that was `listed` has since been deleted, recreated or hidden.
-pub(crate) fn is_still_shown(later: &Metadata, name: &str, listed: &Topic) -> bool {
+pub fn is_still_shown(later: &Metadata, name: &str, listed: &Topic) -> bool {
     later.topic(name).is_ok_and(|it| may_be(it, &id_of(listed)))
 }
 
 /// `named` must have been asked for this very topic. Only then does Kafka say if it is merely hidden.
-pub(crate) fn is_deleted(named: &Metadata, name: &str, id: &Option<String>) -> bool {
+pub fn is_deleted(named: &Metadata, name: &str, id: &Option<String>) -> bool {
     match named.topic(name) {
         Ok(found) => !may_be(found, id),
         // The user may have chosen a name that no topic can have.
@@ -112,7 +114,7 @@ pub(crate) fn is_deleted(named: &Metadata, name: &str, id: &Option<String>) -> b
     }
 }
 
-pub(crate) fn partitions_of(name: &str, topic: &Topic) -> Vec<TopicPartition> {
+pub fn partitions_of(name: &str, topic: &Topic) -> Vec<TopicPartition> {
     let name = std::sync::Arc::<str>::from(name);
     topic
         .partitions
@@ -122,13 +124,13 @@ pub(crate) fn partitions_of(name: &str, topic: &Topic) -> Vec<TopicPartition> {
 }
 
 /// The answer for one partition, with its name in an error.
-pub(crate) fn answer_for<T: Clone>(answers: &ByPartition<T>, name: &TopicPartition) -> ClusterResult<T> {
+pub fn answer_for<T: Clone>(answers: &ByPartition<T>, name: &TopicPartition) -> ClusterResult<T> {
     let answer = answers.get(name).ok_or_else(|| ClusterError::left_out(name))?;
     answer.clone().map_err(|error| about(name, &error))
 }
 
 /// `timestamp` is `EARLIEST` or `LATEST`.
-pub(crate) async fn some_offsets(
+pub async fn some_offsets(
     cluster: &Cluster,
     names: &[TopicPartition],
     timestamp: i64,
@@ -146,11 +148,7 @@ pub(crate) async fn some_offsets(
 }
 
 /// Like [`some_offsets`], but the error of one partition fails the call.
-pub(crate) async fn offsets(
-    cluster: &Cluster,
-    names: &[TopicPartition],
-    timestamp: i64,
-) -> ClusterResult<Offsets> {
+pub async fn offsets(cluster: &Cluster, names: &[TopicPartition], timestamp: i64) -> ClusterResult<Offsets> {
     let answers = some_offsets(cluster, names, timestamp).await?;
     names
         .iter()
@@ -159,7 +157,7 @@ pub(crate) async fn offsets(
 }
 
 /// Whether each log begins with a record from before `at_ms`, to judge by its timestamp.
-pub(crate) async fn old_beginnings(
+pub async fn old_beginnings(
     cluster: &Cluster,
     names: &[TopicPartition],
     at_ms: i64,
@@ -220,6 +218,24 @@ pub(crate) async fn epoch_ends(
         }
     }
     Ok(ends)
+}
+
+/// The start and the end of each log.
+pub async fn spans(cluster: &Cluster, names: &[TopicPartition]) -> ClusterResult<ByPartition<Range<i64>>> {
+    let starts = some_offsets(cluster, names, EARLIEST).await?;
+    let ends = some_offsets(cluster, names, LATEST).await?;
+    let span = |name| Ok(answer_for(&starts, name)?..answer_for(&ends, name)?);
+    Ok(names.iter().map(|name| (name.clone(), span(name))).collect())
+}
+
+pub async fn cluster_id(cluster: &Cluster) -> ClusterResult<String> {
+    let request = |_| MetadataRequest::default().with_topics(Some(Vec::new()));
+    Ok(cluster
+        .call(Route::Any, request, Ok)
+        .await?
+        .cluster_id
+        .unwrap_or_default()
+        .to_string())
 }
 
 #[cfg(test)]

@@ -9,8 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::session::{Response, Session};
-use crate::error::At;
-use crate::{MirrorError, MirrorResult};
+use crate::{At, CopyError, CopyResult};
 use kavka_cluster_client::Cluster;
 
 /// The fetches of all sessions together ask for this much. A session holds about four times its share.
@@ -21,8 +20,8 @@ const GROWTH: u64 = 4;
 /// After a longer pause, the source may have other logs under the same names and leader epochs.
 pub(crate) const PAUSE_SECONDS_MAX: u32 = 10;
 
-pub(crate) fn after_pause() -> MirrorError {
-    MirrorError::Refused(
+pub(crate) fn after_pause() -> CopyError {
+    CopyError::Refused(
         "The copy has paused, so it checks that the source still has the same logs.".to_owned(),
     )
 }
@@ -31,7 +30,7 @@ pub(crate) struct Pace {
     source: Cluster,
     second: Duration,
     bytes_per_second: Option<u64>,
-    pub session_count: Cell<usize>,
+    pub(crate) session_count: Cell<usize>,
     /// Until then, the bytes that were fetched use up `bytes_per_second`.
     rate_used_until: Cell<Instant>,
     loans: Loans,
@@ -94,7 +93,7 @@ impl Pace {
         (self.half_of_budget() / self.session_count.get() as u64).clamp(1, FETCH_BYTES_MAX) as i32
     }
 
-    pub fn charge(&self, response: &Response, asked_at: Instant) {
+    pub(crate) fn charge(&self, response: &Response, asked_at: Instant) {
         if let Some(rate) = self.bytes_per_second {
             let cost = Duration::from_secs_f64(response.bytes() as f64 / rate as f64);
             self.rate_used_until.update(|until| until.max(asked_at) + cost);
@@ -105,7 +104,7 @@ impl Pace {
         &self,
         session: &mut Session,
         last_response: &mut Option<Instant>,
-    ) -> MirrorResult<Response> {
+    ) -> CopyResult<Response> {
         if self.rate_used_until.get() > Instant::now() {
             sleep_until(self.rate_used_until.get()).await;
         }

@@ -12,8 +12,7 @@ use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
 use kavka_protocol::ErrorCode;
 use kavka_record::reader::DECODED_SIZE_MAX;
-use kavka_record::record_batch::check_crc;
-use kavka_record::{BatchHeader, Batches, Record, RecordError, Records, records_of_bounded};
+use kavka_record::{BatchHeader, Batches, Record, RecordError, Records, check_crc, records_of_bounded};
 
 const FETCH_BYTES: i32 = 1 << 20;
 /// Each waits twice as long as the one before, because a read from an object store may need that.
@@ -21,7 +20,7 @@ const EMPTY_FETCHES_MAX: u32 = 3;
 
 /// All that a record or a marker has in common with its copy.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Content {
+pub struct Content {
     pub record: Record,
     pub is_marker: bool,
     pub is_transactional: bool,
@@ -29,7 +28,7 @@ pub(crate) struct Content {
     pub producer: (i64, i16),
 }
 
-pub(crate) struct RecordWalk<'a> {
+pub struct RecordWalk<'a> {
     cluster: &'a Cluster,
     place: &'a Place,
     accepts_gap: bool,

@@ -22,20 +22,20 @@ const NO_SESSION_EPOCH: i32 = -1;
 const NAMES_IN_A_SESSION_MAX: usize = 1000;
 
 #[derive(Debug, Clone)]
-pub(crate) struct Fetched {
+pub struct Fetched {
     /// The last batch may be torn.
     pub batches: Bytes,
     pub log_start: i64,
-    pub high_watermark: i64,
+    pub(crate) high_watermark: i64,
 }
 
 #[derive(Default)]
-pub(crate) struct Response {
+pub struct Response {
     /// The partitions with news.
     pub partitions: Vec<(TopicPartition, ClusterResult<Fetched>)>,
-    pub throttle: Duration,
+    pub(crate) throttle: Duration,
     /// False if a throttle may have kept news back.
-    pub has_all_news: bool,
+    pub(crate) has_all_news: bool,
 }
 
 #[derive(Default)]
@@ -65,12 +65,12 @@ impl Response {
 
 impl Session {
     /// True if the next fetch fails after a restart of the leader, and for a topic that was made anew.
-    pub fn notices_other_log(&self) -> bool {
+    pub(crate) fn notices_other_log(&self) -> bool {
         self.epoch > OPENING_EPOCH && !self.goes_by_name
     }
 
     /// All places must have one leader.
-    pub fn want(&mut self, place: &Place, offset: i64) {
+    pub(crate) fn want(&mut self, place: &Place, offset: i64) {
         if self
             .wanted
             .insert(place.name.clone(), (place.clone(), offset))
@@ -188,7 +188,7 @@ impl Session {
 }
 
 /// Makes one attempt at the one leader of these places, without a session.
-pub(crate) async fn fetch_together<'p>(
+pub async fn fetch_together<'p>(
     cluster: &Cluster,
     wanted: impl IntoIterator<Item = (&'p Place, i64)>,
     bytes_max: i32,
@@ -208,7 +208,7 @@ pub(crate) async fn fetch_together<'p>(
 }
 
 /// Fetches one partition without a session. An empty answer is not the work of a throttle.
-pub(crate) async fn fetch_alone(
+pub async fn fetch_alone(
     cluster: &Cluster,
     place: &Place,
     offset: i64,

@@ -15,10 +15,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::confirmation::confirmed_metadata;
 use super::witnesses::{BrokerList, list_of};
-use crate::clusters::cluster_id;
 use crate::destination::FAIL_OVER_SECONDS;
-use crate::error::{At, refuse};
-use crate::{MirrorError, MirrorResult, Selection};
+use crate::reading::cluster_id;
+use crate::selection::Selection;
+use crate::{At, CopyError, CopyResult, refuse};
 use kavka_cluster_client::{Cluster, Metadata};
 
 /// After a disagreement the client is at another broker, so the next attempt may succeed at once.
@@ -27,9 +27,9 @@ const FIRST_ATTEMPTS: usize = 3;
 const START_SECONDS: u32 = 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Agreement(u64);
+pub struct Agreement(u64);
 
-pub(crate) struct Trust<'a> {
+pub struct Trust<'a> {
     cluster: Cluster,
     cluster_id: String,
     selection: &'a Selection,
@@ -38,7 +38,7 @@ pub(crate) struct Trust<'a> {
     /// The brokers of the last agreement, while that lasts.
     brokers: RefCell<Option<BrokerList>>,
     /// The error of the last confirmation, if that has failed.
-    doubt: RefCell<Option<MirrorError>>,
+    doubt: RefCell<Option<CopyError>>,
 }
 
 impl<'a> Trust<'a> {
@@ -62,7 +62,7 @@ impl<'a> Trust<'a> {
     }
 
     /// Fails unless this agreement still lasts.
-    pub fn check(&self, agreement: Option<Agreement>) -> MirrorResult {
+    pub fn check(&self, agreement: Option<Agreement>) -> CopyResult {
         match &*self.doubt.borrow() {
             _ if agreement.is_some() && agreement == self.agreement() => Ok(()),
             Some(cause) => refuse!("It waits until all of the source's brokers answer and agree. {cause}"),
@@ -79,7 +79,7 @@ impl<'a> Trust<'a> {
     }
 
     /// Another cluster may take over the very same addresses, which ends no agreement.
-    pub async fn check_cluster_id(&self) -> MirrorResult {
+    pub async fn check_cluster_id(&self) -> CopyResult {
         let (id, own) = (cluster_id(&self.cluster).await.at_source()?, &self.cluster_id);
         if id != *own {
             refuse!(
@@ -89,7 +89,7 @@ impl<'a> Trust<'a> {
         Ok(())
     }
 
-    pub async fn confirm(&self) -> MirrorResult<Metadata> {
+    pub async fn confirm(&self) -> CopyResult<Metadata> {
         let attempt = async {
             let metadata = confirmed_metadata(&self.cluster, self.selection)
                 .await

@@ -11,7 +11,7 @@ use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Node};
 use kavka_protocol::ErrorCode;
 
 #[derive(Default)]
-pub(crate) struct Vanished {
+pub struct Vanished {
     /// The answer of each broker.
     pub views: Vec<Metadata>,
 }

@@ -16,9 +16,8 @@ use std::time::Duration;
 use futures_util::future::{join_all, try_join};
 use tokio::time::timeout;
 
-use crate::MirrorResult;
-use crate::clusters::cluster_id;
-use crate::error::{At, refuse};
+use crate::reading::cluster_id;
+use crate::{At, CopyResult, refuse};
 use kavka_client::Address;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Node, Partition};
 use kavka_protocol::ErrorCode;
@@ -34,16 +33,16 @@ pub(super) struct Witness {
 }
 
 impl Witness {
-    pub fn is_listed_in(&self, metadata: &Metadata) -> bool {
+    pub(crate) fn is_listed_in(&self, metadata: &Metadata) -> bool {
         metadata.brokers.iter().any(|it| it.address == self.address)
     }
 
-    pub fn is_behind_any(&self, others: &[Self]) -> bool {
+    pub(crate) fn is_behind_any(&self, others: &[Self]) -> bool {
         others.iter().any(|it| it.is_ahead_of(&self.view))
     }
 
     /// True if this broker shows an election or a fencing that `other` has missed.
-    pub fn is_ahead_of(&self, other: &Metadata) -> bool {
+    pub(crate) fn is_ahead_of(&self, other: &Metadata) -> bool {
         self.view.known_topics().any(|(name, ours)| {
             other.topic(name).is_ok_and(|theirs| {
                 let mut pairs = ours.partitions.iter().zip(&theirs.partitions);
@@ -102,7 +101,7 @@ async fn listed_at(cluster: &Cluster, address: &Address) -> Option<Vec<Node>> {
 
 /// Returns the source's cluster id. The client is going to move to the listed addresses, so this fails if one
 /// of them, such as `localhost:9092`, leads to another cluster.
-pub(crate) async fn confirmed_cluster_id(cluster: &Cluster) -> MirrorResult<String> {
+pub async fn confirmed_cluster_id(cluster: &Cluster) -> CopyResult<String> {
     let (id, listed) = (
         cluster_id(cluster).await.at_source()?,
         cluster.last_listed_nodes(),
@@ -123,7 +122,7 @@ pub(crate) async fn confirmed_cluster_id(cluster: &Cluster) -> MirrorResult<Stri
 
 /// When no listed broker answers, this asks the bootstrap servers whether the cluster has new brokers or
 /// new addresses. One that still lists a silent broker may be cut off, so the client does not turn to it.
-pub(crate) async fn look_for_new_brokers(cluster: &Cluster) {
+pub async fn look_for_new_brokers(cluster: &Cluster) {
     let silent = cluster.last_listed_nodes();
     let is_new = |address: &Address| silent.iter().all(|it| it.address != *address);
     let others = cluster.settings().bootstrap.iter().filter(|it| is_new(it));

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use super::confirmation::confirmed_metadata;
 use super::vanished::Vanished;
-use crate::Selection;
+use crate::selection::Selection;
 use kavka_client::Address;
 use kavka_cluster_client::test_support::{Asked, fake_node_serving};
 use kavka_cluster_client::{ClientSettings, Cluster, ClusterResult, Properties, text, topic_name};

@@ -8,30 +8,28 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::clusters::cluster_id;
-use crate::error::refuse;
 use crate::positions::may_have_members;
-use crate::{MirrorError, MirrorResult};
+use crate::reading::cluster_id;
+use crate::{CopyError, CopyResult, refuse};
 use kavka_cluster_client::{Cluster, ClusterError, Properties};
 use kavka_registry::client::RegistryClient;
 use kavka_registry::copying::instance_of_member;
-use kavka_shell::registry::client_of;
 
 pub(crate) const SCHEMAS_TOPIC: &str = "_schemas";
-pub(crate) const SEARCH_SECONDS: u32 = 30;
+pub const SEARCH_SECONDS: u32 = 30;
 const GROUP: &str = "schema-registry";
 /// A group tells no addresses during its election, as when a registry has just started.
 const ELECTION_SECONDS: u32 = 10;
 
 #[derive(Clone)]
-pub(crate) struct Registry {
+pub struct Registry {
     pub url: String,
     pub client: RegistryClient,
 }
 
-pub(crate) struct Search<'a> {
+pub struct Search<'a> {
     pub cluster: &'a Cluster,
-    pub side: fn(ClusterError) -> MirrorError,
+    pub side: fn(ClusterError) -> CopyError,
     /// The flag or the key with which the user can name the registry.
     pub setting: &'a str,
     pub second: Duration,
@@ -52,11 +50,11 @@ fn usable_urls(instances: impl Iterator<Item = (String, String)>, broker_host: &
 impl Search<'_> {
     /// Returns `None` if nothing shows that the cluster has a registry, and `Refused` if it has one that
     /// cannot be used.
-    pub async fn run(&self) -> MirrorResult<Option<Registry>> {
+    pub async fn run(&self) -> CopyResult<Option<Registry>> {
         let metadata = self.cluster.metadata(None).await.map_err(self.side)?;
         let why = if metadata.topic(SCHEMAS_TOPIC).is_ok() {
             match Box::pin(self.ask_group()).await {
-                Err(MirrorError::Refused(why)) => why,
+                Err(CopyError::Refused(why)) => why,
                 found => return found.map(Some),
             }
         } else {
@@ -79,7 +77,7 @@ impl Search<'_> {
     }
 
     /// Like `run`, for a cluster that is to get schemas.
-    pub async fn demand(&self) -> MirrorResult<Registry> {
+    pub async fn demand(&self) -> CopyResult<Registry> {
         match self.run().await? {
             Some(registry) => Ok(registry),
             None => refuse!(
@@ -90,7 +88,7 @@ impl Search<'_> {
         }
     }
 
-    async fn ask_group(&self) -> MirrorResult<Registry> {
+    async fn ask_group(&self) -> CopyResult<Registry> {
         let deadline = Instant::now() + self.second * ELECTION_SECONDS;
         let url = loop {
             let described = self.cluster.describe_consumer_groups(&[GROUP.to_owned()]).await;
@@ -113,7 +111,8 @@ impl Search<'_> {
         if url.is_empty() {
             refuse!("Its instances tell no address that leads to them from here.");
         }
-        let client = client_of(&url, &Properties::default()).or_else(|error| refuse!("{error}"))?;
+        let client = RegistryClient::from_properties(&url, &Properties::default())
+            .or_else(|error| refuse!("{error}"))?;
         let own_id = cluster_id(self.cluster).await.map_err(self.side)?;
         match client.cluster_id().await {
             Ok(Some(id)) if id != own_id => {

@@ -2,17 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use crate::MirrorResult;
 use crate::completeness::{Judgement, Kind, Part};
-use crate::error::At;
+use crate::{At, CopyResult};
 use kavka_cluster_client::Properties;
 use kavka_registry::client::RegistryClient;
 
-pub(crate) const HIDDEN_SUBJECTS: &str = "Subjects may be hidden, because a schema registry lists only those that its \
+pub const HIDDEN_SUBJECTS: &str = "Subjects may be hidden, because a schema registry lists only those that its \
     user may read. In kavka's, a subject other than TOPIC-key and TOPIC-value needs Describe on a topic of its whole name.";
 
 /// No request tells whether a registry hides subjects, but only one that knows its user can.
-pub(crate) fn has_login(url: &str, properties: &Properties) -> bool {
+pub fn has_login(url: &str, properties: &Properties) -> bool {
     let parts = [
         "basic.auth.user.info",
         "bearer.auth.token",
@@ -25,7 +24,7 @@ pub(crate) fn has_login(url: &str, properties: &Properties) -> bool {
             .any(|key| parts.iter().any(|part| key.contains(*part)))
 }
 
-pub(crate) struct Listing {
+pub struct Listing {
     pub names: BTreeSet<String>,
     pub has_login: bool,
     /// The length of the registry's list, if that may have been cut short.
@@ -40,7 +39,7 @@ impl Listing {
     pub async fn read<'a>(
         registry: &RegistryClient,
         topics: impl IntoIterator<Item = &'a String>,
-    ) -> MirrorResult<Self> {
+    ) -> CopyResult<Self> {
         let list = registry.all_subjects().await.at_source()?;
         let mut listing = Self {
             cut_at: list.may_be_cut.then_some(list.names.len()),

@@ -5,17 +5,19 @@ use std::collections::BTreeSet;
 
 use tokio::time::{Instant, sleep};
 
-use super::guards::naming;
-use super::order::{Uncreated, change_in_order};
-use super::rules::{self, Acls, Plan, allows};
-use super::{ACLS_AT_ONCE, AclError, key_of, resources_of, users_and_resources_of};
-use crate::check::some_of;
-use crate::completeness::Judgement;
-use crate::positions::TopicIds;
-use crate::reading::trust::Trust;
+use super::plan::Plan;
+use super::{AclError, key_of, users_and_resources_of};
+use crate::Mirror;
 use crate::settings::AclChoice;
-use crate::{Mirror, MirrorError, MirrorResult};
 use kavka_cluster_client::mirror_state::{AclEntry, Change, State, of_topic};
+use kavka_copying::acls::order::{Uncreated, change_in_order};
+use kavka_copying::acls::rules::{self, Acls, allows};
+use kavka_copying::acls::{ACLS_AT_ONCE, resources_of};
+use kavka_copying::completeness::Judgement;
+use kavka_copying::positions::TopicIds;
+use kavka_copying::reading::trust::Trust;
+use kavka_copying::sentences::{naming, some_of};
+use kavka_copying::{CopyError, CopyResult};
 use kavka_security::acl::AccessControlEntry;
 use kavka_shell::units::counted;
 
@@ -48,9 +50,9 @@ pub(super) struct Pass {
     /// It names the ACLs in which the destination differs on purpose.
     notes: Judgement,
     /// Why some ACLs are not copied.
-    pub omission: Option<MirrorError>,
+    pub omission: Option<CopyError>,
     /// It names the topics from which the ACLs shut out the mirror.
-    pub lockout: Option<MirrorError>,
+    pub lockout: Option<CopyError>,
 }
 
 impl Mirror {
@@ -69,7 +71,7 @@ impl Mirror {
         gate: &AclGate,
         needs_routes: &Cell<bool>,
         note: &dyn Fn(Judgement),
-    ) -> MirrorResult {
+    ) -> CopyResult {
         if self.settings.acls == AclChoice::None {
             return std::future::pending().await;
         }
@@ -106,14 +108,14 @@ impl Mirror {
             .any(|it| it.mirrors.contains(&self.settings.name))
     }
 
-    fn with_waiting_topics(&self, error: MirrorError, gate: &AclGate) -> MirrorError {
+    fn with_waiting_topics(&self, error: CopyError, gate: &AclGate) -> CopyError {
         let mut waiting = self.copied_topics(&self.state());
         waiting.retain(|name, id| self.awaits_acls(gate, name, id));
-        if waiting.is_empty() || matches!(error, MirrorError::Fatal(_)) {
+        if waiting.is_empty() || matches!(error, CopyError::Fatal(_)) {
             return error;
         }
         let names = some_of(waiting.into_keys());
-        MirrorError::Refused(format!("The records of {names} wait for their ACLs. {error}"))
+        CopyError::Refused(format!("The records of {names} wait for their ACLs. {error}"))
     }
 
     /// Returns the seconds until the next look.
@@ -181,7 +183,7 @@ impl Mirror {
         })
     }
 
-    async fn carry_out(&self, plan: &Plan) -> MirrorResult<Uncreated> {
+    async fn carry_out(&self, plan: &Plan) -> CopyResult<Uncreated> {
         let name = &self.settings.name;
         let leave = |mirrors: &mut Vec<String>| mirrors.retain(|it| it != name);
 
@@ -215,7 +217,7 @@ impl Mirror {
         &self,
         acls: &[AccessControlEntry],
         change: &dyn Fn(&mut Vec<String>),
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let changed = |state: &State, key: String| {
             let mut entry = state.acls.get(&key).cloned().unwrap_or_default();
             change(&mut entry.mirrors);

@@ -2,22 +2,24 @@
 
 use std::collections::BTreeSet;
 
-use super::guards::{self, naming};
-use super::rules::{self, Acls, GROUP, Reach, TOPIC, allows, denies, is_wide, touches};
-use super::{COPYING_ACLS, Survey, resources_of, users_and_resources_of};
-use crate::check::{Remarks, some_of};
-use crate::completeness::{Judgement, Kind, Part};
-use crate::destination::may_pass;
-use crate::positions::TopicIds;
+use super::{COPYING_ACLS, Survey, precautions, users_and_resources_of};
+use crate::Mirror;
+use crate::check::Remarks;
 use crate::settings::AclChoice;
-use crate::{Mirror, MirrorError, MirrorResult};
+use kavka_copying::acls::rules::{self, Acls, GROUP, Reach, TOPIC, allows, denies, is_wide, touches};
+use kavka_copying::acls::{guards, resources_of};
+use kavka_copying::completeness::{Judgement, Kind, Part};
+use kavka_copying::destination::may_pass;
+use kavka_copying::positions::TopicIds;
+use kavka_copying::sentences::{naming, some_of};
+use kavka_copying::{CopyError, CopyResult};
 use kavka_security::acl::{AclOperation, codes};
 use kavka_shell::units::counted;
 
 impl Mirror {
     /// Copies the ACLs of the topics that are being promoted, and notes those that stay behind.
-    pub(crate) async fn copy_last_acls(&self, topics: &TopicIds, judgement: &mut Judgement) -> MirrorResult {
-        let source = match self.source_acls().await.map_err(MirrorError::from) {
+    pub(crate) async fn copy_last_acls(&self, topics: &TopicIds, judgement: &mut Judgement) -> CopyResult {
+        let source = match self.source_acls().await.map_err(CopyError::from) {
             Err(error) if may_pass(&error) => return Err(error),
             source => source,
         };
@@ -27,10 +29,10 @@ impl Mirror {
         let omission = match self
             .copy_acls(&source, Some(topics))
             .await
-            .map_err(MirrorError::from)
+            .map_err(CopyError::from)
         {
             Ok(pass) => pass.lockout.map_or(Ok(pass.omission), Err)?,
-            Err(error @ MirrorError::Refused(_)) => Some(error),
+            Err(error @ CopyError::Refused(_)) => Some(error),
             Err(error) => return Err(error),
         };
         if let Some(error) = omission {
@@ -73,7 +75,7 @@ impl Mirror {
         topics: &TopicIds,
         shortfall: Kind,
         judgement: &mut Judgement,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         if source.is_empty() && !self.has_made_acls() {
             return Ok(());
         }
@@ -186,10 +188,10 @@ impl Mirror {
         remarks.judgement.obstacles(Part::Acls, checked.err());
     }
 
-    async fn tell_of_acls(&self, reach: Reach, notes: &mut Vec<String>) -> MirrorResult {
+    async fn tell_of_acls(&self, reach: Reach, notes: &mut Vec<String>) -> CopyResult {
         let Some(source) = self.source_acls().await?.filter(|it| !it.is_empty()) else {
             if self.settings.acls != AclChoice::None
-                && guards::has_authorizer(&self.destination).await == Ok(true)
+                && precautions::has_authorizer(&self.destination).await == Ok(true)
             {
                 self.remark(
                     "Warning: The destination has an authorizer, but the source has no ACLs to copy. Make \

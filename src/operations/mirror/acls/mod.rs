@@ -1,43 +1,40 @@
 //! Copies ACLs. This file finds out what both sides have, and what the destination should have.
 //!
 //! ```text
-//! rules      decides which ACLs the destination gets and loses (pure)
-//! guards     keeps them from harming the destination
-//! order      creates and deletes them so that no topic is ever more open than it should be
-//! copying    the copier's job, for which the records of a new topic wait
-//! judging    what `check`, `verify` and `promote` say about them
+//! plan          decides which ACLs are created and deleted (pure)
+//! precautions   keeps the ACLs from harming the destination or the mirror
+//! copying       the copier's job, for which the records of a new topic wait
+//! judging       what `check`, `verify` and `promote` say about them
 //! ```
 //!
-//! A *wide* ACL has a prefix or the wildcard. It would also apply to topics that the destination gets later,
-//! so it is *narrowed*: each mirrored topic or group that it matches gets a literal one. The state has each
-//! ACL before it is created, and no other is ever deleted.
+//! The state has each ACL before it is created, and no other is ever deleted.
 
 mod copying;
-pub(crate) mod guards;
 mod judging;
-pub(crate) mod order;
-pub(crate) mod rules;
+mod plan;
+mod precautions;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub(crate) use copying::AclGate;
 
-use crate::completeness::{Judgement, Kind, Part};
-use crate::error::At;
-use crate::positions::TopicIds;
-use crate::reading::is_deleted;
+use crate::Mirror;
 use crate::settings::AclChoice;
-use crate::{Mirror, MirrorError, MirrorResult};
 use kavka_cluster_client::admin::acls::ALL_ACLS;
 use kavka_cluster_client::mirror_state::{Phase, of_topic};
+use kavka_copying::acls::rules::{self, Acls, CLUSTER, GROUP, Owners, Reach, TOPIC, allows};
+use kavka_copying::acls::{guards, resource_of};
+use kavka_copying::completeness::{Judgement, Kind, Part};
+use kavka_copying::positions::TopicIds;
+use kavka_copying::reading::is_deleted;
+use kavka_copying::sentences::naming;
+use kavka_copying::{At, CopyError, CopyResult};
 use kavka_protocol::ErrorCode;
-use kavka_security::acl::{AccessControlEntry, codes};
-use kavka_shell::acl_names;
-use rules::{Acls, CLUSTER, GROUP, Owners, Plan, Reach, TOPIC, allows};
+use kavka_security::acl::AccessControlEntry;
+use plan::Plan;
 
 pub(crate) const COPYING_ACLS: &str = "copying the ACLs";
-const ACLS_AT_ONCE: usize = 1000;
 
 #[derive(Debug, thiserror::Error)]
 enum AclError {
@@ -56,10 +53,10 @@ enum AclError {
     )]
     SuddenlyNone(String),
     #[error(transparent)]
-    Other(#[from] MirrorError),
+    Other(#[from] CopyError),
 }
 
-impl From<AclError> for MirrorError {
+impl From<AclError> for CopyError {
     fn from(error: AclError) -> Self {
         match error {
             AclError::Other(error) => error,
@@ -78,15 +75,15 @@ struct Survey {
     here: Acls,
     owners: Owners,
     /// Why the ACLs of the cluster are left out. The others are copied even so.
-    cluster_verdict: MirrorResult,
+    cluster_verdict: CopyResult,
 }
 
 impl Survey {
     /// Takes the ALLOWs that only a promotion may create out of `wanted`, and names them.
-    fn withhold(&mut self) -> MirrorResult<Judgement> {
+    fn withhold(&mut self) -> CopyResult<Judgement> {
         let withheld = self.reach.withhold(&mut self.wanted, &self.here)?;
         let mut judgement = Judgement::default();
-        if let Some(text) = guards::naming(
+        if let Some(text) = naming(
             "These new ALLOWs may also apply to a promoted application, so only a planned promotion creates \
              them in full. After one with --force, create those that you need",
             users_and_resources_of(withheld.iter()),
@@ -97,7 +94,7 @@ impl Survey {
     }
 
     fn plan(&self, mirror: &String, source: &Acls) -> Plan {
-        rules::plan(
+        plan::plan(
             mirror,
             &self.reach,
             source,
@@ -119,7 +116,7 @@ impl Plan {
             (grants, &self.outlasting_grants),
             (denials, &self.outlasting_denials),
         ] {
-            if let Some(text) = guards::naming(text, users_and_resources_of(acls.iter())) {
+            if let Some(text) = naming(text, users_and_resources_of(acls.iter())) {
                 judgement.add(Kind::Excluded, Part::Acls, text);
             }
         }
@@ -150,23 +147,6 @@ fn acl_of(key: &str) -> Option<AccessControlEntry> {
     })
 }
 
-fn resource_of(acl: &AccessControlEntry) -> String {
-    let star = if acl.pattern_type == codes::PREFIXED {
-        "*"
-    } else {
-        ""
-    };
-    format!(
-        "{} {}{star}",
-        acl_names::resource_type_name(acl.resource_type),
-        acl.resource_name
-    )
-}
-
-pub(crate) fn resources_of<'a>(acls: impl Iterator<Item = &'a AccessControlEntry>) -> BTreeSet<String> {
-    acls.map(resource_of).collect()
-}
-
 fn users_and_resources_of<'a>(acls: impl Iterator<Item = &'a AccessControlEntry>) -> BTreeSet<String> {
     acls.map(|acl| format!("{} on {}", acl.principal, resource_of(acl)))
         .collect()
@@ -191,7 +171,9 @@ impl Mirror {
         };
         // Without ACLs, an authorizer closes each topic to all but its super users.
         if acls.is_empty()
-            && !guards::has_authorizer(&self.destination).await.at_destination()?
+            && !precautions::has_authorizer(&self.destination)
+                .await
+                .at_destination()?
             && !guards::may_allow_everyone(&self.source).await
         {
             return Err(AclError::NoAuthorizer);
@@ -229,7 +211,7 @@ impl Mirror {
     }
 
     /// The source's ACLs also cover the topics of its other mirrors, which may be promoted or stopped.
-    async fn add_other_mirrors(&self, reach: &mut Reach) -> MirrorResult {
+    async fn add_other_mirrors(&self, reach: &mut Reach) -> CopyResult {
         let mut promoted = Vec::new();
         for (name, topic) in &self.state().topics {
             match (&topic.phase, &topic.id) {
@@ -288,7 +270,7 @@ impl Mirror {
         } else {
             local_groups = Box::pin(self.local_groups(&reach.followed)).await?;
             let mut wanted = reach.confined(source, &here, &owners)?;
-            rules::spare_local_groups(&mut wanted, &local_groups, &owners);
+            plan::spare_local_groups(&mut wanted, &local_groups, &owners);
             for resources in [&mut reach.followed, &mut reach.paused] {
                 resources.retain(|(kind, name)| *kind != GROUP || !local_groups.contains(&**name));
             }

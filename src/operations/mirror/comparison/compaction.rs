@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
-use crate::reading::records::Content;
+use kavka_copying::reading::records::Content;
 use kavka_record::control_record::ControlRecordType;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

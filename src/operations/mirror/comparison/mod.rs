@@ -12,16 +12,16 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 
-use crate::completeness::{Judgement, Kind, Part};
-use crate::destination::Failures;
-use crate::error::At;
-use crate::reading::records::{Content, RecordWalk};
-use crate::reading::{Place, offsets};
-use crate::{Mirror, MirrorError, MirrorResult};
+use crate::Mirror;
 use compaction::{Doubts, Unexplained};
 use kavka_cluster_client::ClusterResult;
 use kavka_cluster_client::mirror_state::TopicEntry;
 use kavka_concepts::TopicPartition;
+use kavka_copying::completeness::{Judgement, Kind, Part};
+use kavka_copying::destination::Failures;
+use kavka_copying::reading::records::{Content, RecordWalk};
+use kavka_copying::reading::{Place, offsets};
+use kavka_copying::{At, CopyError, CopyResult};
 use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 use kavka_shell::units::counted;
 use pairs::{Cleaning, PAIRS_AT_ONCE, Pair};
@@ -136,7 +136,7 @@ impl Mirror {
         name: &str,
         entry: &TopicEntry,
         extent: Extent,
-    ) -> MirrorResult<Comparisons> {
+    ) -> CopyResult<Comparisons> {
         let (topics, mut found) = (Topics::from([(name.to_owned(), entry.clone())]), Ok(Vec::new()));
         Box::pin(self.compare_topics(&topics, extent, &mut |_, it| found = it)).await?;
         found
@@ -147,8 +147,8 @@ impl Mirror {
         &self,
         topics: &Topics,
         extent: Extent,
-        tell: &mut dyn FnMut(&str, MirrorResult<Comparisons>),
-    ) -> MirrorResult {
+        tell: &mut dyn FnMut(&str, CopyResult<Comparisons>),
+    ) -> CopyResult {
         let wanted = Vec::from_iter(topics.keys().map(String::as_str));
         let source = self.source.metadata(Some(&wanted)).await.at_source()?;
         let copy = self.destination.metadata(Some(&wanted)).await.at_destination()?;
@@ -188,16 +188,13 @@ impl Mirror {
     async fn compare_with_retries(
         &self,
         name: &TopicPartition,
-        pair: MirrorResult<Pair>,
+        pair: CopyResult<Pair>,
         topics: &Topics,
         extent: Extent,
-    ) -> MirrorResult<Comparison> {
+    ) -> CopyResult<Comparison> {
         let mut compared = async { self.compare(pair?).await }.await;
         for retry in 0..RETRIES_MAX {
-            if !matches!(
-                compared,
-                Err(MirrorError::Source(_) | MirrorError::Destination(_))
-            ) {
+            if !matches!(compared, Err(CopyError::Source(_) | CopyError::Destination(_))) {
                 break;
             }
             // The first pair may merely have waited too long for its turn.
@@ -211,7 +208,7 @@ impl Mirror {
         compared
     }
 
-    async fn compare(&self, mut pair: Pair) -> MirrorResult<Comparison> {
+    async fn compare(&self, mut pair: Pair) -> CopyResult<Comparison> {
         let [theirs, ours] = pair.spans.clone();
         let mut found = Comparison {
             lag: (theirs.end - ours.end.max(theirs.start)).max(0),
@@ -247,7 +244,7 @@ impl Mirror {
         both: &Range<i64>,
         cleaning: Cleaning,
         found: &mut Comparison,
-    ) -> MirrorResult<i64> {
+    ) -> CopyResult<i64> {
         let accepts_gap = cleaning.is_at_source && self.settings.accepted_gaps.matches(&source.name.topic);
         let mut originals =
             RecordWalk::new(&self.source, source, both.clone(), accepts_gap).beginning_with(first_originals);

@@ -8,16 +8,15 @@ use bytes::Bytes;
 use futures_util::future::{join, join_all};
 
 use super::{Extent, Topics};
-use crate::configs::{self, COPIED_KEYS, Retention, Values, is_compacted};
-use crate::error::At;
-use crate::reading::session::fetch_together;
-use crate::reading::{Place, answer_for, may_be};
-use crate::retention::remembered;
-use crate::survey::spans;
-use crate::{Mirror, MirrorResult};
+use crate::Mirror;
 use kavka_cluster_client::mirror_state::{Phase, TopicEntry};
 use kavka_cluster_client::{ByPartition, Cluster, ClusterResult, Metadata};
 use kavka_concepts::TopicPartition;
+use kavka_copying::configs::{COPIED_KEYS, Retention, Values, is_compacted};
+use kavka_copying::reading::session::fetch_together;
+use kavka_copying::reading::{Place, answer_for, may_be, spans};
+use kavka_copying::retention::remembered;
+use kavka_copying::{At, CopyResult, configs};
 use kavka_protocol::ErrorCode;
 
 /// With the next, this keeps the first batches of each side at about 32 MiB.
@@ -98,7 +97,7 @@ impl Side {
 }
 
 /// A source that is ahead is asked even if nothing can be compared, since only a fetch shows a denial.
-async fn first_batches(cluster: &Cluster, pairs: &[MirrorResult<Pair>], side: usize) -> ByPartition<Bytes> {
+async fn first_batches(cluster: &Cluster, pairs: &[CopyResult<Pair>], side: usize) -> ByPartition<Bytes> {
     let mut by_leader = BTreeMap::<_, Vec<_>>::new();
     for pair in pairs.iter().flatten() {
         let (shared, [theirs, ours]) = (pair.shared_offsets(), &pair.spans);
@@ -131,7 +130,7 @@ impl Mirror {
         names: &[TopicPartition],
         topics: &Topics,
         extent: Extent,
-    ) -> Vec<MirrorResult<Pair>> {
+    ) -> Vec<CopyResult<Pair>> {
         // The destination is asked first, so that it cannot seem to be ahead.
         let copy = Box::pin(Side::read(&self.destination, names)).await;
         let source = Box::pin(Side::read(&self.source, names)).await;
@@ -145,7 +144,7 @@ impl Mirror {
             if let Some(end) = end.filter(|_| extent == Extent::UpToPromotion) {
                 ours.end = ours.end.min(end.offset);
             }
-            MirrorResult::Ok(Pair {
+            CopyResult::Ok(Pair {
                 places: [there, here],
                 spans: [theirs, ours],
                 first_batches: Default::default(),

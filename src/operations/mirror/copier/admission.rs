@@ -8,13 +8,13 @@ use std::rc::Rc;
 use super::Copier;
 use super::appends::{Load, Log};
 use super::routes::topic_in;
-use crate::batches::Copies;
-use crate::error::{refuse, stop};
-use crate::following::{Attempt, Member, Route};
-use crate::matching::{LastCopied, Tail, end_of};
-use crate::reading::Place;
-use crate::{MirrorResult, history};
+use crate::history;
 use kavka_cluster_client::mirror_state::{Change, Loss, State, TopicEntry};
+use kavka_copying::batches::Copies;
+use kavka_copying::following::{Attempt, Member, Route};
+use kavka_copying::matching::{LastCopied, Tail, end_of};
+use kavka_copying::reading::Place;
+use kavka_copying::{CopyResult, refuse, stop};
 use kavka_io::switches::{Rule, is_off};
 
 /// A member, and the offset at which it goes on.
@@ -38,7 +38,7 @@ impl<'a> Copier<'a> {
     pub(super) async fn store_admissions(
         &self,
         candidates: &[Candidate<'a>],
-    ) -> MirrorResult<Vec<MirrorResult<Option<Load<'a>>>>> {
+    ) -> CopyResult<Vec<CopyResult<Option<Load<'a>>>>> {
         let now_ms = self.mirror.clock.now_ms();
         // What counts is the state on which the write has succeeded.
         let last_verdicts = Cell::new(Vec::new());
@@ -109,14 +109,14 @@ impl<'a> Copier<'a> {
         &self,
         state: &'s State,
         attempt: &Attempt<Place>,
-    ) -> MirrorResult<&'s TopicEntry> {
+    ) -> CopyResult<&'s TopicEntry> {
         match topic_in(state, attempt) {
             Some(topic) if self.following.is_current(attempt) => Ok(topic),
             _ => refuse!("{} is no longer copied.", attempt.name()),
         }
     }
 
-    fn may_append(&self, member: &Member<Self>, state: &State) -> MirrorResult {
+    fn may_append(&self, member: &Member<Self>, state: &State) -> CopyResult {
         let (name, Log { answer, key }) = (member.attempt.name(), &member.log);
         let (topic, entry) = (
             self.copied_topic(state, &member.attempt)?,
@@ -147,7 +147,7 @@ fn pass_over_deleted<'a>(
     member: &Rc<Member<Copier<'a>>>,
     offset: i64,
     now_ms: i64,
-) -> MirrorResult<Option<Load<'a>>> {
+) -> CopyResult<Option<Load<'a>>> {
     let (route, answer) = (&member.attempt, &member.log.answer);
     if offset <= answer.log_end {
         return Ok(None);

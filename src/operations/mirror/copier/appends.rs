@@ -5,15 +5,15 @@ use std::rc::Rc;
 
 use super::Copier;
 use super::routes::{state_key, topic_in};
-use crate::batches::Copies;
-use crate::error::{At, stop};
-use crate::following::{Attempt, Copied, Failures, Member, News, Opened, Route, Sink};
-use crate::reading::trust::Trust;
-use crate::reading::{Place, accepted_gap, answer_for};
-use crate::{MirrorError, MirrorResult, history};
+use crate::history;
 use kavka_cluster_client::mirror_state::{Change, EpochStart, Phase, State, TopicEntry};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
+use kavka_copying::batches::Copies;
+use kavka_copying::following::{Attempt, Copied, Failures, Member, News, Opened, Route, Sink};
+use kavka_copying::reading::trust::Trust;
+use kavka_copying::reading::{Place, accepted_gap, answer_for};
+use kavka_copying::{At, CopyError, CopyResult, stop};
 use kavka_io::switches::{Rule, is_off};
 use kavka_protocol::ErrorCode;
 use kavka_record::RecordError;
@@ -68,7 +68,7 @@ impl<'a> Sink for Copier<'a> {
         &self.trust
     }
 
-    async fn open(&self, attempts: &[Attempt<Place>]) -> MirrorResult<Vec<MirrorResult<Opened<'_, Self>>>> {
+    async fn open(&self, attempts: &[Attempt<Place>]) -> CopyResult<Vec<CopyResult<Opened<'_, Self>>>> {
         let tickets = attempts
             .iter()
             .map(|it| (it.name().clone(), CopyAppend::for_ticket(it.copy.topic_id)));
@@ -94,7 +94,7 @@ impl<'a> Sink for Copier<'a> {
     async fn admit(
         &self,
         members: &[(Rc<Member<Self>>, i64)],
-    ) -> MirrorResult<Vec<MirrorResult<Option<Load<'a>>>>> {
+    ) -> CopyResult<Vec<CopyResult<Option<Load<'a>>>>> {
         self.store_admissions(members).await
     }
 
@@ -104,7 +104,7 @@ impl<'a> Sink for Copier<'a> {
         offset: i64,
         news: News,
         _: i64,
-    ) -> MirrorResult<(i64, Option<Load<'a>>)> {
+    ) -> CopyResult<(i64, Option<Load<'a>>)> {
         let name = member.attempt.name();
         let copies = match &news {
             News::Batches(batches) => Copies::of(batches, offset),
@@ -161,11 +161,11 @@ impl<'a> Sink for Copier<'a> {
                     self.following
                         .during(&attempt, |it| it.on_copied(copied(&answer)));
                 }
-                Err(MirrorError::Destination(error)) if error.code() == ErrorCode::InvalidRecord => {
+                Err(CopyError::Destination(error)) if error.code() == ErrorCode::InvalidRecord => {
                     let offset = append.expected_end;
                     let reason =
                         format!("The destination refuses the batches from offset {offset} of {error}");
-                    failures.push((attempt, MirrorError::Stop(reason)));
+                    failures.push((attempt, CopyError::Stop(reason)));
                 }
                 Err(error) => failures.push((attempt, error)),
             }
@@ -173,10 +173,10 @@ impl<'a> Sink for Copier<'a> {
         failures
     }
 
-    async fn on_failure(&self, route: &Route<Place>, error: MirrorError) {
+    async fn on_failure(&self, route: &Route<Place>, error: CopyError) {
         self.needs_routes.set(true);
         let entry = topic_in(&self.mirror.state(), route).cloned();
-        if let (MirrorError::Stop(reason), Some(entry)) = (error, entry) {
+        if let (CopyError::Stop(reason), Some(entry)) = (error, entry) {
             let phase = Phase::Stopped {
                 reason,
                 is_source_gone: false,
@@ -195,7 +195,7 @@ impl<'a> Sink for Copier<'a> {
 }
 
 impl<'a> Copier<'a> {
-    fn check_gap(&self, member: &Member<Self>, copies: &Copies) -> MirrorResult {
+    fn check_gap(&self, member: &Member<Self>, copies: &Copies) -> CopyResult {
         let name = member.attempt.name();
         let Some(offset) = copies.first_gap.filter(|_| !is_off(Rule::StopAtLateGap)) else {
             return Ok(());
@@ -235,7 +235,7 @@ impl<'a> Copier<'a> {
                 load.epoch_starts()
                     .for_each(|start| history::add_epoch(&mut entry, start));
                 changes.push(Change::put(key, &entry));
-                MirrorResult::Ok(())
+                CopyResult::Ok(())
             });
             verdicts.set(added.collect());
             Ok(changes)
@@ -251,13 +251,13 @@ impl<'a> Copier<'a> {
     }
 }
 
-fn about_batch(name: &TopicPartition, offset: i64, error: &RecordError) -> MirrorError {
+fn about_batch(name: &TopicPartition, offset: i64, error: &RecordError) -> CopyError {
     let text = format!("The source's batch at offset {offset} of {name} cannot be copied: {error}");
     match error {
         // Another replica may have it whole, or the network may be at fault.
         RecordError::InvalidCrc { .. }
         | RecordError::InvalidMagic { .. }
-        | RecordError::SizeTooSmall { .. } => MirrorError::Refused(text),
-        _ => MirrorError::Stop(text),
+        | RecordError::SizeTooSmall { .. } => CopyError::Refused(text),
+        _ => CopyError::Stop(text),
     }
 }

@@ -6,14 +6,16 @@ use tokio::time::Instant;
 
 use super::Copier;
 use super::topics::copied_ends;
-use crate::MirrorResult;
-use crate::error::At;
-use crate::positions::{Age, Barrier, Holdup, LogEnd, Outputs, Reached, TopicIds, ages_at};
-use crate::reading::confirmation::newest_epoch;
-use crate::reading::{answer_for, id_of, is_deleted, is_still_shown, may_be, partitions_of, some_offsets};
+use crate::positions::Outputs;
 use kavka_cluster_client::mirror_state::{Phase, State, TopicEntry};
 use kavka_cluster_client::{Metadata, Topic};
 use kavka_concepts::TopicPartition;
+use kavka_copying::positions::{Age, Barrier, Holdup, LogEnd, Reached, TopicIds, ages_at};
+use kavka_copying::reading::confirmation::newest_epoch;
+use kavka_copying::reading::{
+    answer_for, id_of, is_deleted, is_still_shown, may_be, partitions_of, some_offsets,
+};
+use kavka_copying::{At, CopyResult};
 use kavka_protocol::special_timestamps::LATEST;
 
 /// A deleted topic is stopped well within this time. An older sight of it proves nothing.
@@ -78,7 +80,7 @@ impl Copier<'_> {
     }
 
     /// Stores which of the deleted topics the copy had caught up with.
-    pub(super) async fn store_caught_up(&self, caught_up: &CaughtUp) -> MirrorResult {
+    pub(super) async fn store_caught_up(&self, caught_up: &CaughtUp) -> CopyResult {
         let (mirror, mut changes) = (self.mirror, Vec::new());
         for (name, entry) in mirror.state().topics_of(&mirror.settings.name) {
             if is_source_gone(entry) && caught_up.contains_key(name) && !entry.had_caught_up {
@@ -106,7 +108,7 @@ impl Copier<'_> {
         &self,
         topics: &[&'t str],
         source: &Metadata,
-    ) -> MirrorResult<Vec<&'t str>> {
+    ) -> CopyResult<Vec<&'t str>> {
         let (mirror, name) = (self.mirror, &self.mirror.settings.name);
         let safe_ms = Outputs::of(&mirror.state(), name).safe_ms();
         let ages = match safe_ms {
@@ -127,7 +129,7 @@ impl Copier<'_> {
         &self,
         left_out: &BTreeMap<String, String>,
         source: &Metadata,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let (mirror, known) = (self.mirror, BTreeSet::from_iter(self.uncovered()));
         let is_new = |name: &&str| !known.contains(*name) && !mirror.state().topics.contains_key(*name);
         let names = left_out.keys().map(String::as_str).filter(is_new);
@@ -139,7 +141,7 @@ impl Copier<'_> {
         self.note_uncovered(&old).await
     }
 
-    async fn note_uncovered(&self, topics: &[&str]) -> MirrorResult {
+    async fn note_uncovered(&self, topics: &[&str]) -> CopyResult {
         let (mirror, name) = (self.mirror, &self.mirror.settings.name);
         let note = |state: &State| {
             let mut outputs = Outputs::of(state, name);
@@ -150,7 +152,7 @@ impl Copier<'_> {
     }
 
     /// Stores which copies have passed `barrier`. Nothing may be awaited between `holdup` and this.
-    pub(super) async fn note_passed(&self, barrier: &Barrier, gone: &BTreeSet<String>) -> MirrorResult {
+    pub(super) async fn note_passed(&self, barrier: &Barrier, gone: &BTreeSet<String>) -> CopyResult {
         let settings = &self.mirror.settings;
         let mut passed: TopicIds = self.mirror.copied_topics(&self.mirror.state());
         for (topic, id) in &mut passed {
@@ -172,10 +174,7 @@ impl Copier<'_> {
     }
 
     /// Also returns the names of the source's topics, with those that it is known to hide.
-    pub(super) async fn read_barrier(
-        &self,
-        caught_up: &CaughtUp,
-    ) -> MirrorResult<(Barrier, BTreeSet<String>)> {
+    pub(super) async fn read_barrier(&self, caught_up: &CaughtUp) -> CopyResult<(Barrier, BTreeSet<String>)> {
         // A topic that another job sees from here on may be newer than the barrier's list.
         let mut vanished = self.shown_topics.borrow().clone();
         let source = self.trust.confirm().await?;
@@ -201,7 +200,7 @@ impl Copier<'_> {
     }
 
     /// The promoted partitions of which the source may have more than the copy, as during a drill.
-    async fn outgrown_copies(&self, source: &Metadata) -> MirrorResult<Vec<TopicPartition>> {
+    async fn outgrown_copies(&self, source: &Metadata) -> CopyResult<Vec<TopicPartition>> {
         let (mirror, mut copy_ends) = (self.mirror, BTreeMap::new());
         for (topic, entry) in mirror.state().topics_of(&mirror.settings.name) {
             if let (Phase::Promoted { .. }, Ok(original)) = (&entry.phase, source.topic(topic))
@@ -237,7 +236,7 @@ impl Copier<'_> {
     }
 
     /// Topics that the mirror has yet to begin count too, and so do those that the source no longer lists.
-    async fn read_ends(&self, before: &Metadata, caught_up: &CaughtUp) -> MirrorResult<Barrier> {
+    async fn read_ends(&self, before: &Metadata, caught_up: &CaughtUp) -> CopyResult<Barrier> {
         let mirror = self.mirror;
         let chosen = BTreeMap::from_iter(self.chosen(before));
         let names = Vec::from_iter(chosen.iter().flat_map(|(name, it)| partitions_of(name, it)));

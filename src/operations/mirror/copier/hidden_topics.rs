@@ -6,13 +6,12 @@ use futures_util::future::join;
 
 use super::Copier;
 use super::topics::LeftOut;
-use crate::MirrorResult;
-use crate::error::{At, refuse};
 use crate::positions::Outputs;
-use crate::reading::id_of;
-use crate::reading::vanished::Vanished;
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::State;
+use kavka_copying::reading::id_of;
+use kavka_copying::reading::vanished::Vanished;
+use kavka_copying::{At, CopyResult, refuse};
 
 /// Chosen topics that the source has listed before their copies began, each with its id, if it has one.
 pub(super) type ShownTopics = BTreeMap<String, Option<String>>;
@@ -27,7 +26,7 @@ impl Copier<'_> {
     }
 
     /// The metadata of the source and of the destination. The source's counts even if the destination fails.
-    pub(super) async fn both_sides(&self) -> MirrorResult<(Metadata, Metadata)> {
+    pub(super) async fn both_sides(&self) -> CopyResult<(Metadata, Metadata)> {
         let source = async {
             let source = self.mirror.source.metadata(None).await;
             source.inspect(|it| self.note_shown_topics(it))
@@ -45,7 +44,7 @@ impl Copier<'_> {
 
     /// Barriers notice vanished topics too, but none is read while no group commits. This is a job of its
     /// own, because it waits long for a silent broker.
-    pub(super) async fn look_for_hidden_topics(&self) -> MirrorResult {
+    pub(super) async fn look_for_hidden_topics(&self) -> CopyResult {
         self.shown_topics
             .borrow_mut()
             .retain(|name, _| self.awaits_its_copy(name));
@@ -60,7 +59,7 @@ impl Copier<'_> {
     }
 
     /// Settles what has become of topics that were shown, and that a later answer has lacked.
-    pub(super) async fn note_vanished_topics(&self, mut vanished: ShownTopics) -> MirrorResult {
+    pub(super) async fn note_vanished_topics(&self, mut vanished: ShownTopics) -> CopyResult {
         vanished.retain(|name, _| self.is_chosen(name) && !self.has_claimed(name));
         let unlisted = vanished.iter().map(|(name, id)| (name.as_str(), id.clone()));
         Box::pin(self.note_hidden_topics(unlisted.collect())).await?;
@@ -71,7 +70,7 @@ impl Copier<'_> {
     }
 
     /// The source does not list a topic that the user may not describe, but says so if it is asked by name.
-    pub(super) async fn find_hidden(&self, source: &Metadata, left_out: &mut LeftOut) -> MirrorResult {
+    pub(super) async fn find_hidden(&self, source: &Metadata, left_out: &mut LeftOut) -> CopyResult {
         let (mirror, settings) = (self.mirror, &self.mirror.settings);
         let (known, mut vanished) = (mirror.known_names(), self.left_out.borrow().clone());
         vanished.retain(|name, _| source.topic(name).is_err() && !known.contains(name));
@@ -95,7 +94,7 @@ impl Copier<'_> {
         are_others_deleted
     }
 
-    pub(super) async fn ask_about(&self, unlisted: &[&str]) -> MirrorResult<Vanished> {
+    pub(super) async fn ask_about(&self, unlisted: &[&str]) -> CopyResult<Vanished> {
         let source = self.mirror.brief(&self.mirror.source);
         Box::pin(Vanished::ask_witnesses(&source, unlisted))
             .await
@@ -104,10 +103,7 @@ impl Copier<'_> {
 
     /// Returns the unclaimed topics that the source hides, and an error unless the other unclaimed ones are
     /// deleted.
-    async fn hidden_among<'t>(
-        &self,
-        mut unlisted: Unlisted<'t>,
-    ) -> MirrorResult<(Vec<&'t str>, MirrorResult)> {
+    async fn hidden_among<'t>(&self, mut unlisted: Unlisted<'t>) -> CopyResult<(Vec<&'t str>, CopyResult)> {
         unlisted.retain(|(name, _)| !self.has_claimed(name));
         let mut names = Vec::from_iter(unlisted.iter().map(|(name, _)| *name));
         let answers = self.ask_about(&names).await?;
@@ -124,13 +120,13 @@ impl Copier<'_> {
     }
 
     /// Stores the hidden ones among these topics, and fails unless the others are deleted.
-    async fn note_hidden_topics(&self, vanished: Unlisted<'_>) -> MirrorResult {
+    async fn note_hidden_topics(&self, vanished: Unlisted<'_>) -> CopyResult {
         let (hidden, are_others_deleted) = self.hidden_among(vanished).await?;
         self.store_hidden(&hidden).await.and(are_others_deleted)
     }
 
     /// Stores the names of these topics, which no list of the source has any more.
-    pub(super) async fn store_hidden(&self, hidden: &[&str]) -> MirrorResult {
+    pub(super) async fn store_hidden(&self, hidden: &[&str]) -> CopyResult {
         if hidden.is_empty() {
             return Ok(());
         }

@@ -31,22 +31,23 @@ use std::convert::Infallible;
 use futures_util::future::{LocalBoxFuture, select_all};
 use tokio::time::sleep;
 
+use crate::Mirror;
 use crate::acls::{AclGate, COPYING_ACLS};
-use crate::completeness::{Judgement, OnLoss, Part};
-use crate::configs::Retention;
-use crate::error::At;
-use crate::following::Following;
-use crate::jobs::Jobs;
-use crate::positions::{COPYING_POSITIONS, TopicIds};
-use crate::reading::Place;
-use crate::reading::trust::Trust;
-use crate::reading::witnesses::look_for_new_brokers;
+use crate::positions::COPYING_POSITIONS;
 use crate::schemas::COPYING_SCHEMAS;
-use crate::{Mirror, MirrorError, MirrorResult};
 use hidden_topics::ShownTopics;
 use kavka_cluster_client::mirror_state::{
     Change, KEEPING_THE_COPY_COMPLETE, MirrorEntry, Phase, REACHING_THE_SOURCE, State, TopicEntry,
 };
+use kavka_copying::completeness::{Judgement, OnLoss, Part};
+use kavka_copying::configs::Retention;
+use kavka_copying::following::Following;
+use kavka_copying::jobs::Jobs;
+use kavka_copying::positions::TopicIds;
+use kavka_copying::reading::Place;
+use kavka_copying::reading::trust::Trust;
+use kavka_copying::reading::witnesses::look_for_new_brokers;
+use kavka_copying::{At, CopyError, CopyResult};
 pub(crate) use routes::places;
 
 struct Copier<'a> {
@@ -71,7 +72,7 @@ struct Copier<'a> {
 
 impl Mirror {
     /// Copies until another process takes over. Once it has begun, it outlasts any outage of the clusters.
-    pub fn run(&self) -> LocalBoxFuture<'_, MirrorResult<Infallible>> {
+    pub fn run(&self) -> LocalBoxFuture<'_, CopyResult<Infallible>> {
         Box::pin(async move {
             let source_id = self.take_over().await?;
             let trust = Trust::new(
@@ -112,10 +113,10 @@ impl Mirror {
     }
 
     /// A mirror that has run before has the right address, so a source that does not answer may come back.
-    async fn await_source(&self) -> MirrorResult<String> {
+    async fn await_source(&self) -> CopyResult<String> {
         loop {
             let error = match self.check_clusters().await {
-                Err(error @ MirrorError::Source(_)) => error,
+                Err(error @ CopyError::Source(_)) => error,
                 checked => return checked,
             };
             self.store.refresh().await?;
@@ -150,7 +151,7 @@ impl Mirror {
     }
 
     /// Returns the source's cluster id.
-    async fn take_over(&self) -> MirrorResult<String> {
+    async fn take_over(&self) -> CopyResult<String> {
         let source_cluster_id = self.await_source().await?;
         self.store
             .create_if_absent(self.settings.replication_factor)
@@ -190,7 +191,7 @@ impl Mirror {
     pub(crate) async fn replace_topics(
         &self,
         changes: &[(String, Option<TopicEntry>, TopicEntry)],
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let replace = |state: &State| {
             let current = changes
                 .iter()
@@ -208,7 +209,7 @@ impl Mirror {
 }
 
 impl Copier<'_> {
-    async fn run(&self) -> MirrorError {
+    async fn run(&self) -> CopyError {
         let (mirror, jobs) = (self.mirror, &self.jobs);
         let (mut topics, mut positions, mut report) = Default::default();
         let (mut acls, mut schemas, mut source_ends) = Default::default();

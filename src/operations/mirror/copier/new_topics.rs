@@ -9,16 +9,16 @@ use futures_util::{StreamExt, stream};
 
 use super::Copier;
 use super::topics::LeftOut;
-use crate::check::some_of;
-use crate::configs::{self, Values};
-use crate::error::{At, refuse};
-use crate::fitness::{Durability, MIN_ISR};
-use crate::reading::id_of;
-use crate::{MirrorResult, SIDE_BY_SIDE, retention};
+use crate::{configs, retention};
 use kavka_cluster_client::admin::topics::NewTopic;
 use kavka_cluster_client::mirror_state::{Phase, State, TopicEntry};
 use kavka_cluster_client::{Metadata, Topic};
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
+use kavka_copying::configs::{Values, describe, is_marked, is_refusal};
+use kavka_copying::durability::{Durability, MIN_ISR};
+use kavka_copying::reading::id_of;
+use kavka_copying::sentences::some_of;
+use kavka_copying::{At, CopyResult, SIDE_BY_SIDE, refuse};
 use kavka_protocol::ErrorCode;
 
 impl Copier<'_> {
@@ -28,7 +28,7 @@ impl Copier<'_> {
         [source, copy]: [&Metadata; 2],
         upstream: &State,
         left_out: &mut LeftOut,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let mirror = self.mirror;
         self.trust.check_cluster_id().await?;
         let names = &self.note_older_records(names, source).await?;
@@ -102,7 +102,7 @@ impl Copier<'_> {
         original: &Topic,
         durability: Durability,
         mut values: Values,
-    ) -> MirrorResult<(TopicEntry, Values)> {
+    ) -> CopyResult<(TopicEntry, Values)> {
         let mirror = self.mirror;
         let claim = mirror.state().topics.get(name).cloned();
         let Some(claim) = claim.filter(|it| it.mirror == mirror.settings.name && it.id.is_none()) else {
@@ -122,7 +122,7 @@ impl Copier<'_> {
             ..NewTopic::default()
         };
         let mut created = mirror.destination.create_topic(&topic(&values)).await;
-        if created.as_ref().is_err_and(configs::is_refusal) {
+        if created.as_ref().is_err_and(is_refusal) {
             // The next pass over the configs names what is refused.
             mirror.fit_source_configs(name, &mut values).await?;
             created = mirror.destination.create_topic(&topic(&values)).await;
@@ -138,16 +138,16 @@ impl Copier<'_> {
         &self,
         claims: BTreeMap<&str, (TopicEntry, Values)>,
         left_out: &mut LeftOut,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let (mirror, names) = (self.mirror, Vec::from_iter(claims.keys().copied()));
         let copy = mirror.destination.metadata(Some(&names)).await.at_destination()?;
         let mut changes = Vec::new();
-        for (name, values) in configs::describe(&mirror.destination, &names, &[MARK_KEY])
+        for (name, values) in describe(&mirror.destination, &names, &[MARK_KEY])
             .await
             .at_destination()?
         {
             match (values, copy.topic(&name), claims.get(name.as_str())) {
-                (Ok(values), Ok(here), Some((claim, _))) if configs::is_marked(&values) => {
+                (Ok(values), Ok(here), Some((claim, _))) if is_marked(&values) => {
                     changes.push((
                         name,
                         Some(claim.clone()),

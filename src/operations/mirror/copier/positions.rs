@@ -7,15 +7,15 @@ use tokio::time::Instant;
 
 use super::Copier;
 use super::barriers::CaughtUp;
-use crate::check::some_of;
-use crate::completeness::{Judgement, Kind, Part};
-use crate::error::At;
-use crate::positions::{
-    self, Barrier, COMMIT_SECONDS, GROUPS_AT_ONCE, Group, GroupsHere, HIDDEN_GROUPS_SECONDS, HeldStarts,
-    Outputs, Positions, PositionsRead, RisenStart, Starts, TopicIds, Wait, offset_in,
-};
-use crate::{MirrorError, MirrorResult};
+use crate::positions::{self, GroupsHere, HeldStarts, Outputs, RisenStart, Starts};
 use kavka_cluster_client::mirror_state::{Change, GroupEntry, MirrorEntry, Phase, State};
+use kavka_copying::completeness::{Judgement, Kind, Part};
+use kavka_copying::positions::{
+    Barrier, COMMIT_SECONDS, GROUPS_AT_ONCE, Group, HIDDEN_GROUPS_SECONDS, Positions, PositionsRead,
+    TopicIds, Wait, hidden_groups, offset_in,
+};
+use kavka_copying::sentences::some_of;
+use kavka_copying::{At, CopyError, CopyResult};
 
 const LOOK_SECONDS: u32 = 5;
 /// While positions wait, their barrier is read again at least so often, and the cause is reported.
@@ -40,8 +40,8 @@ pub(super) struct PositionMemory {
     next_look: Instant,
     next_rights_check: Instant,
     last_renewal: Instant,
-    look_outcome: MirrorResult,
-    publication_outcome: MirrorResult,
+    look_outcome: CopyResult,
+    publication_outcome: CopyResult,
 }
 
 impl Default for PositionMemory {
@@ -83,7 +83,7 @@ struct Pending {
     /// The source's log starts that had risen before the positions were read.
     starts: Starts,
     /// Why some groups are missing.
-    unread: MirrorResult,
+    unread: CopyResult,
 }
 
 /// What kind of positions the copier commits.
@@ -103,12 +103,12 @@ struct Delivery {
     done: Positions,
     left_alone: Vec<Group>,
     /// The failure of the first group that has one.
-    outcome: MirrorResult,
+    outcome: CopyResult,
 }
 
 impl Copier<'_> {
     /// While there is nothing to do, it repeats the last outcome.
-    pub(super) async fn follow_positions(&self, memory: &mut PositionMemory) -> MirrorResult {
+    pub(super) async fn follow_positions(&self, memory: &mut PositionMemory) -> CopyResult {
         self.note_caught_up(
             &mut memory.caught_up,
             memory.pending.as_ref().map(|it| &it.barrier),
@@ -128,7 +128,7 @@ impl Copier<'_> {
         if memory
             .publication_outcome
             .as_ref()
-            .is_err_and(MirrorError::is_denial)
+            .is_err_and(CopyError::is_denial)
         {
             findings.seen(
                 Part::Groups,
@@ -168,7 +168,7 @@ impl Copier<'_> {
     }
 
     /// No failure keeps the groups from their floors, or the logs from their starts.
-    async fn look_at_groups(&self, memory: &mut PositionMemory) -> MirrorResult {
+    async fn look_at_groups(&self, memory: &mut PositionMemory) -> CopyResult {
         let (starts, was_waiting) = (self.risen_starts(), memory.pending.is_some());
         let seconds = memory.began.elapsed().div_duration_f64(self.mirror.seconds(1));
         let overdue = memory.held_starts.overdue(&starts, seconds as u64);
@@ -185,7 +185,7 @@ impl Copier<'_> {
         result
     }
 
-    async fn renew_pending(&self, memory: &mut PositionMemory, starts: Starts) -> MirrorResult {
+    async fn renew_pending(&self, memory: &mut PositionMemory, starts: Starts) -> CopyResult {
         let (mirror, at_ms) = (self.mirror, self.mirror.clock.now_ms());
         let (topics, agreement) = (mirror.copied_topics(&mirror.state()), self.trust.agreement());
         let read = self.read_positions(&topics).await?;
@@ -207,10 +207,9 @@ impl Copier<'_> {
         self.store_caught_up(&memory.caught_up).await?;
         if memory.next_rights_check <= Instant::now() {
             memory.next_rights_check = Instant::now() + mirror.seconds(HIDDEN_GROUPS_SECONDS);
-            memory.hidden =
-                positions::hidden_groups(&mirror.brief(&mirror.source), &mirror.settings.selection)
-                    .await
-                    .at_source()?;
+            memory.hidden = hidden_groups(&mirror.brief(&mirror.source), &mirror.settings.selection)
+                .await
+                .at_source()?;
         }
         let is_outdated = match &mut memory.pending {
             Some(pending) => self.lower_barrier(pending, &memory.caught_up).await?,
@@ -239,7 +238,7 @@ impl Copier<'_> {
         if let Some(pending) = memory.pending.as_mut().filter(|it| self.is_overdue(it)) {
             pending.since = Instant::now();
             let cause = self.holdup(&pending.barrier).and_then(|it| it.cause());
-            memory.publication_outcome = cause.map(MirrorError::Refused).map_or(Ok(()), Err);
+            memory.publication_outcome = cause.map(CopyError::Refused).map_or(Ok(()), Err);
         }
         Ok(())
     }
@@ -253,7 +252,7 @@ impl Copier<'_> {
     /// Returns true if the barrier must be replaced, because a topic that it holds to be unreachable is shown
     /// again. A deleted topic is no reason for that. Its wait ends when it is stopped, and a new barrier
     /// might only wait for the next deleted topic.
-    async fn lower_barrier(&self, pending: &mut Pending, caught_up: &CaughtUp) -> MirrorResult<bool> {
+    async fn lower_barrier(&self, pending: &mut Pending, caught_up: &CaughtUp) -> CopyResult<bool> {
         let may_be_deleted = self
             .holdup(&pending.barrier)
             .is_some_and(|it| it.wait >= Wait::Unmatched);
@@ -273,7 +272,7 @@ impl Copier<'_> {
         Ok(holdup.is_some_and(|it| it.wait == Wait::Unreachable && !later.is_unreachable(&it.name.topic)))
     }
 
-    async fn read_positions(&self, topics: &TopicIds) -> MirrorResult<PositionsRead> {
+    async fn read_positions(&self, topics: &TopicIds) -> CopyResult<PositionsRead> {
         let mirror = self.mirror;
         let known = positions::stored(&mirror.state(), topics).into_keys().collect();
         mirror
@@ -286,7 +285,7 @@ impl Copier<'_> {
 
     /// A forced promotion must know of these groups, or they would begin wherever their settings say. A
     /// position that the source has taken back needs no more output, so it is safe at once.
-    async fn note_groups(&self, topics: &TopicIds, positions: &Positions) -> MirrorResult {
+    async fn note_groups(&self, topics: &TopicIds, positions: &Positions) -> CopyResult {
         let note = |state: &State| {
             Ok(positions::changes(
                 state,
@@ -343,7 +342,7 @@ impl Copier<'_> {
         (grade, undone)
     }
 
-    async fn publish(&self, mut passed: Pending, memory: &mut PositionMemory) -> MirrorResult {
+    async fn publish(&self, mut passed: Pending, memory: &mut PositionMemory) -> CopyResult {
         let (grade, mut undone) = self.grade(&passed);
         // While nothing changes, no barrier is read.
         if !passed.listed.is_empty() {
@@ -380,7 +379,7 @@ impl Copier<'_> {
         outcome
     }
 
-    async fn deliver(&self, wanted: Positions, topics: &TopicIds, grade: Grade) -> MirrorResult<Delivery> {
+    async fn deliver(&self, wanted: Positions, topics: &TopicIds, grade: Grade) -> CopyResult<Delivery> {
         let (mirror, groups) = (self.mirror, Vec::from_iter(wanted.keys().cloned()));
         let mut delivery = Delivery {
             done: Positions::new(),
@@ -425,7 +424,7 @@ impl Copier<'_> {
         here: &GroupsHere,
         topics: &TopicIds,
         grade: Grade,
-    ) -> MirrorResult<(Positions, Instant)> {
+    ) -> CopyResult<(Positions, Instant)> {
         let decided = RefCell::new((Positions::new(), Instant::now()));
         let note = |state: &State| {
             let (copied, mut commits) = (self.still_copied(state, topics), Positions::new());
@@ -466,7 +465,7 @@ impl Copier<'_> {
     }
 
     /// Forgets the groups that neither cluster has any more.
-    async fn forget_expired(&self, topics: &TopicIds, source: &PositionsRead) -> MirrorResult {
+    async fn forget_expired(&self, topics: &TopicIds, source: &PositionsRead) -> CopyResult {
         let mirror = self.mirror;
         let lacks = |read: &PositionsRead, group: &Group| {
             !read.positions.contains_key(group) && !read.failed.contains_key(group)
@@ -474,7 +473,7 @@ impl Copier<'_> {
         let mut gone = positions::stored(&mirror.state(), topics);
         gone.retain(|group, _| lacks(source, group));
         let groups = Vec::from_iter(gone.keys().cloned());
-        let here = positions::read(&mirror.brief(&mirror.destination), &groups, topics).await;
+        let here = kavka_copying::positions::read(&mirror.brief(&mirror.destination), &groups, topics).await;
         gone.retain(|group, _| lacks(&here, group));
         let keys = gone.iter().flat_map(|(group, positions)| {
             positions

@@ -8,16 +8,16 @@ use tokio::time::Instant;
 
 use super::Copier;
 use crate::acls::COPYING_ACLS;
-use crate::clusters::read_upstream;
-use crate::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate};
-use crate::following::Goal;
-use crate::reading::id_of;
 use crate::schemas::COPYING_SCHEMAS;
 use crate::survey::Survey;
-use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::mirror_state::{
     Change, KEEPING_THE_COPY_COMPLETE, Phase, REACHING_THE_SOURCE, Report, State, TopicReport,
 };
+use kavka_copying::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate};
+use kavka_copying::following::Goal;
+use kavka_copying::reading::id_of;
+use kavka_copying::upstream::read_upstream;
+use kavka_copying::{CopyError, CopyResult};
 use kavka_shell::units::{bytes, counted, duration};
 
 /// This keeps a report below a hundred kilobytes.
@@ -47,7 +47,7 @@ impl Copier<'_> {
 
     /// Finds what no append would notice: a copy that has lost its beginning, and the records and groups that
     /// the source has beyond a promoted topic.
-    pub(super) async fn compare_logs(&self) -> MirrorResult {
+    pub(super) async fn compare_logs(&self) -> CopyResult {
         // While no group commits, nothing else notices that the copier follows a broker which is cut off.
         let confirmed = match self.trust.confirm().await {
             Ok(_) => Ok(()),
@@ -100,7 +100,7 @@ impl Copier<'_> {
             all.topic(name, &TopicFate::LeftOut(reason.clone()), Stage::Growing);
         }
         for (name, follower) in &*self.following.followers() {
-            if let Some(error @ MirrorError::Source(_)) = follower.obstacle()
+            if let Some(error @ CopyError::Source(_)) = follower.obstacle()
                 && error.is_denial()
             {
                 let text = format!("The mirror's user may not read {} at the source.", name.topic);
@@ -141,7 +141,7 @@ impl Copier<'_> {
         (failures, judgement.notes())
     }
 
-    pub(super) async fn report(&self, memory: &mut ReportMemory) -> MirrorResult {
+    pub(super) async fn report(&self, memory: &mut ReportMemory) -> CopyResult {
         let mirror = self.mirror;
         let mut topics = Vec::from_iter(self.topic_reports());
         let (count, lag) = (

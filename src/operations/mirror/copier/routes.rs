@@ -3,14 +3,13 @@
 use tokio::time::{Instant, sleep};
 
 use super::Copier;
-use crate::error::{At, refuse};
-use crate::following::Route;
-use crate::reading::{Place, id_of, may_be, partitions_of};
-use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::{Phase, State, TopicEntry};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::ids::uuid_text;
+use kavka_copying::following::Route;
+use kavka_copying::reading::{Place, id_of, may_be, partitions_of};
+use kavka_copying::{At, CopyError, CopyResult, refuse};
 
 const LOOKS_IN_A_SECOND_MAX: u32 = 10;
 /// While a partition keeps failing, the pause between two looks at all metadata doubles up to this.
@@ -29,7 +28,7 @@ pub(super) fn topic_in<'a>(state: &'a State, route: &Route<Place>) -> Option<&'a
 }
 
 impl Copier<'_> {
-    pub(super) async fn keep_routing(&self) -> MirrorError {
+    pub(super) async fn keep_routing(&self) -> CopyError {
         let shortest_pause = self.mirror.seconds(1) / LOOKS_IN_A_SECOND_MAX;
         let (mut pause, mut version) = (shortest_pause, 0);
         loop {
@@ -56,7 +55,7 @@ impl Copier<'_> {
         &self,
         topics_version: u64,
         pause: std::time::Duration,
-    ) -> MirrorResult<(Metadata, Metadata, bool)> {
+    ) -> CopyResult<(Metadata, Metadata, bool)> {
         let (mirror, began) = (self.mirror, Instant::now());
         sleep(pause).await;
         let was_calm = !self.needs_routes.get();
@@ -101,7 +100,7 @@ pub(crate) fn places(
     name: &TopicPartition,
     source: &Metadata,
     copy: &Metadata,
-) -> MirrorResult<(Place, Place)> {
+) -> CopyResult<(Place, Place)> {
     let places = (
         Place::of(source, name).at_source()?,
         Place::of(copy, name).at_destination()?,

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use super::Copier;
-use crate::error::At;
-use crate::reading::some_offsets;
-use crate::{MirrorResult, history};
+use crate::history;
 use kavka_cluster_client::mirror_state::{Change, SourceEnd, State};
+use kavka_copying::reading::some_offsets;
+use kavka_copying::{At, CopyResult};
 use kavka_protocol::special_timestamps::LATEST;
 
 const HOUR_MS: i64 = 3_600_000;
 
 impl Copier<'_> {
     /// `not_due` has the time of each partition's next note, by its name in the state.
-    pub(super) async fn note_source_ends(&self, not_due: &mut BTreeMap<String, i64>) -> MirrorResult {
+    pub(super) async fn note_source_ends(&self, not_due: &mut BTreeMap<String, i64>) -> CopyResult {
         let (mirror, at_ms) = (self.mirror, self.mirror.clock.now_ms());
         // The end of a deposed leader stands still, while the new leader's tombstones expire.
         if !self.trust.is_beyond_doubt(self.trust.agreement()) {

@@ -6,19 +6,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::{Instant, timeout};
 
 use super::Copier;
-use crate::MirrorResult;
-use crate::clusters::read_upstream;
-use crate::completeness::{Judgement, Part};
-use crate::configs::TOPICS_AT_ONCE;
 use crate::cut_over::reversal::{Relation, relation};
-use crate::error::At;
-use crate::reading::vanished::Vanished;
-use crate::reading::{Offsets, about, answer_for, id_of, may_be, partitions_of, some_offsets};
 use crate::survey::{is_reversed, is_taken_back};
 use kavka_cluster_client::admin::topics::NewPartitions;
 use kavka_cluster_client::mirror_state::{Loss, Phase, State, TopicEntry};
 use kavka_cluster_client::{Metadata, Topic};
 use kavka_concepts::TopicPartition;
+use kavka_copying::completeness::{Judgement, Part};
+use kavka_copying::configs::TOPICS_AT_ONCE;
+use kavka_copying::reading::vanished::Vanished;
+use kavka_copying::reading::{Offsets, about, answer_for, id_of, may_be, partitions_of, some_offsets};
+use kavka_copying::upstream::read_upstream;
+use kavka_copying::{At, CopyResult};
 use kavka_io::switches::{Rule, is_off};
 use kavka_protocol::special_timestamps::LATEST;
 use kavka_shell::units::counted;
@@ -43,7 +42,7 @@ pub(super) struct TopicMemory {
 pub(super) type LeftOut = BTreeMap<String, String>;
 
 impl Copier<'_> {
-    pub(super) async fn follow_topics(&self, memory: &mut TopicMemory) -> MirrorResult {
+    pub(super) async fn follow_topics(&self, memory: &mut TopicMemory) -> CopyResult {
         let mut result = Ok(());
         if !memory.has_switched_retention_off {
             result = self.mirror.switch_all_retention_off().await;
@@ -52,7 +51,7 @@ impl Copier<'_> {
         self.look_at_topics(memory).await.and(result)
     }
 
-    async fn look_at_topics(&self, memory: &mut TopicMemory) -> MirrorResult {
+    async fn look_at_topics(&self, memory: &mut TopicMemory) -> CopyResult {
         let (mirror, agreement) = (self.mirror, self.trust.agreement());
         // The state is taken first, so that the metadata is newer than what it is compared with.
         let known = self.known_topics();
@@ -135,7 +134,7 @@ impl Copier<'_> {
             .is_some_and(|it| it.mirror == self.mirror.settings.name)
     }
 
-    async fn free_names(&self, left_out: &LeftOut, copy: &Metadata) -> MirrorResult {
+    async fn free_names(&self, left_out: &LeftOut, copy: &Metadata) -> CopyResult {
         let (mirror, mut result) = (self.mirror, Ok(()));
         for name in left_out.keys().filter(|name| copy.topic(name).is_err()) {
             // Another mirror, which may be long gone, has had a topic of that name.
@@ -159,7 +158,7 @@ impl Copier<'_> {
         [source, copy]: [&Metadata; 2],
         upstream: &State,
         left_out: &mut LeftOut,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let (mirror, mut result) = (self.mirror, Ok(()));
         for (name, entry) in known {
             // An original that was deleted on purpose must not come back from its own copy.
@@ -212,7 +211,7 @@ impl Copier<'_> {
         source: &Metadata,
         copy: &Metadata,
         missing: &mut BTreeSet<String>,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let (mirror, was_missing) = (self.mirror, std::mem::take(missing));
         let (mut changes, mut growth, mut result) = (Vec::new(), BTreeMap::new(), Ok(()));
         let mut lost = Vec::new();
@@ -267,7 +266,7 @@ impl Copier<'_> {
         self.grow(&growth).await.and(result)
     }
 
-    async fn grow(&self, growth: &BTreeMap<&str, NewPartitions>) -> MirrorResult {
+    async fn grow(&self, growth: &BTreeMap<&str, NewPartitions>) -> CopyResult {
         if !growth.is_empty() {
             self.needs_routes.set(true);
             for (name, grown) in self
@@ -285,7 +284,7 @@ impl Copier<'_> {
 
     /// Stops the topics that `source` lacks, unless another broker has them. A claim is only forgotten: the
     /// source may delete a topic between the creation of its copy and the start of copying.
-    async fn give_up(&self, lost: &[(&str, &TopicEntry)], [source, copy]: [&Metadata; 2]) -> MirrorResult {
+    async fn give_up(&self, lost: &[(&str, &TopicEntry)], [source, copy]: [&Metadata; 2]) -> CopyResult {
         let names = Vec::from_iter(lost.iter().map(|(name, _)| *name));
         let agreement = self.trust.agreement();
         let answers = match timeout(self.mirror.seconds(WITNESS_SECONDS), self.ask_about(&names)).await {
@@ -325,7 +324,7 @@ impl Copier<'_> {
     }
 
     /// Unless the pass `is_full`, it takes only the topics that wait for it.
-    async fn copy_configs(&self, source: &Metadata, upstream: &State, is_full: bool) -> MirrorResult {
+    async fn copy_configs(&self, source: &Metadata, upstream: &State, is_full: bool) -> CopyResult {
         let (mirror, mut result) = (self.mirror, Ok(()));
         let topics = mirror.copied_topics(&mirror.state());
         self.retentions
@@ -397,7 +396,7 @@ impl Copier<'_> {
         known: &[(String, TopicEntry)],
         source: &Metadata,
         upstream: &State,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let mirror = self.mirror;
         let (mut watched, mut copy_ends) = (BTreeMap::new(), Offsets::new());
         for (name, entry) in known {

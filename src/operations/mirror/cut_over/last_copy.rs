@@ -4,23 +4,24 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use super::promotion::{Logs, takes_no_copies};
+use super::promotion::Logs;
 use super::rest::Standstill;
 use crate::comparison::{Comparisons, Extent};
-use crate::completeness::{Cure, Judgement, Part};
-use crate::configs::{TOPICS_AT_ONCE, TopicConfigs, describe};
 use crate::copier::places;
-use crate::error::{At, refuse};
-use crate::matching::{LastCopied, Tail, end_of, match_tails};
-use crate::positions::TopicIds;
-use crate::reading::{Place, about, offsets, partitions_of};
-use crate::retention::remembered;
 use crate::survey::Survey;
-use crate::{Mirror, MirrorResult, SIDE_BY_SIDE, history};
+use crate::{Mirror, history};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::Phase;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::CopyAppend;
+use kavka_copying::completeness::{Cure, Judgement, Part};
+use kavka_copying::configs::{TOPICS_AT_ONCE, TopicConfigs, describe};
+use kavka_copying::matching::{LastCopied, Tail, end_of, match_tails};
+use kavka_copying::opening::takes_no_copies;
+use kavka_copying::positions::TopicIds;
+use kavka_copying::reading::{Place, about, offsets, partitions_of};
+use kavka_copying::retention::remembered;
+use kavka_copying::{At, CopyResult, SIDE_BY_SIDE, refuse};
 use kavka_protocol::special_timestamps::EARLIEST;
 
 const UNCLEAN_ELECTIONS: &str = "unclean.leader.election.enable";
@@ -32,14 +33,14 @@ impl Mirror {
         topics: &TopicIds,
         standstill: &Standstill,
         logs: &Logs,
-    ) -> MirrorResult<Judgement> {
+    ) -> CopyResult<Judgement> {
         let (survey, mut judgement) = (self.survey().await?, Judgement::default());
         let names = Vec::from_iter(topics.keys().map(String::as_str));
         let readings = stream::iter(names.chunks(TOPICS_AT_ONCE))
             .map(|names| self.source_configs(names, &survey.upstream));
         let described: Vec<_> = readings.buffered(SIDE_BY_SIDE).try_collect().await?;
         let configs = described.into_iter().flatten().map(|(name, it)| Ok((name, it?)));
-        let configs = configs.collect::<MirrorResult<BTreeMap<_, _>>>()?;
+        let configs = configs.collect::<CopyResult<BTreeMap<_, _>>>()?;
         Box::pin(self.match_sealed(&survey, &configs, standstill, logs)).await?;
         let from_other_replicas = self.read_from_other_replicas(&survey.source, &configs).await?;
         let changes = stream::iter(configs)
@@ -65,7 +66,7 @@ impl Mirror {
         configs: &BTreeMap<String, TopicConfigs>,
         standstill: &Standstill,
         logs: &Logs,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let mut tails = Vec::new();
         for (name, log) in logs {
             let state = self.state();
@@ -106,7 +107,7 @@ impl Mirror {
         &self,
         source: &Metadata,
         configs: &BTreeMap<String, TopicConfigs>,
-    ) -> MirrorResult<BTreeSet<String>> {
+    ) -> CopyResult<BTreeSet<String>> {
         let has_had_one_leader = |name: &TopicPartition| {
             let began_in = self.state().partition(name).and_then(|it| it.began_in_epoch);
             source
@@ -143,7 +144,7 @@ impl Mirror {
         survey: &Survey,
         topics: &TopicIds,
         from_other_replicas: &BTreeSet<String>,
-    ) -> MirrorResult<Judgement> {
+    ) -> CopyResult<Judgement> {
         let mut judgement = self.judge_logs(survey, &|name| topics.contains_key(name)).await?;
         let mut in_doubt = self.state().topics.clone();
         in_doubt.retain(|name, _| {
@@ -160,7 +161,7 @@ impl Mirror {
         if in_doubt.is_empty() {
             return Ok(judgement);
         }
-        let mut tell = |name: &str, compared: MirrorResult<Comparisons>| {
+        let mut tell = |name: &str, compared: CopyResult<Comparisons>| {
             for (partition, it) in judgement.seen(Part::Records, name, compared).unwrap_or_default() {
                 if !it.judge(&partition, &mut judgement).is_empty() {
                     judgement.advise(Cure::Recopy, name);
@@ -172,7 +173,7 @@ impl Mirror {
         Ok(judgement)
     }
 
-    async fn raise_starts(&self, copy: &Metadata, standstill: &Standstill) -> MirrorResult {
+    async fn raise_starts(&self, copy: &Metadata, standstill: &Standstill) -> CopyResult {
         let names = Vec::from_iter(standstill.ends.keys().cloned());
         let starts = offsets(&self.source, &names, EARLIEST).await.at_source()?;
         let raise = |place: &Place| CopyAppend {

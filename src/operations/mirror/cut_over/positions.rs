@@ -7,19 +7,18 @@ use futures_util::{StreamExt, stream};
 
 use super::promotion::{Logs, Promotion, advance};
 use super::reversal::Claims;
-use crate::check::some_of;
-use crate::completeness::{Judgement, Kind, OnLoss, Part};
-use crate::error::{At, refuse};
-use crate::positions::{
-    self, Failures, Group, GroupPositions, GroupsHere, Outcome, Outputs, Positions, Settlement, TopicIds,
-    about_own_offset, offset_in, precedes_reversal, stored_at,
-};
-use crate::reading::id_of;
-use crate::survey::spans;
-use crate::{Mirror, MirrorError, MirrorResult, SIDE_BY_SIDE};
+use crate::Mirror;
+use crate::positions::{self, GroupsHere, Outcome, Outputs, Settlement, precedes_reversal, stored_at};
 use kavka_cluster_client::ByPartition;
 use kavka_cluster_client::mirror_state::{Change, Phase, Position, State};
 use kavka_concepts::TopicPartition;
+use kavka_copying::completeness::{Judgement, Kind, OnLoss, Part};
+use kavka_copying::positions::{
+    Failures, Group, GroupPositions, Positions, TopicIds, about_own_offset, offset_in,
+};
+use kavka_copying::reading::{id_of, spans};
+use kavka_copying::sentences::some_of;
+use kavka_copying::{At, CopyError, CopyResult, SIDE_BY_SIDE, refuse};
 use kavka_protocol::ErrorCode;
 
 /// The logs on which a promotion sets positions.
@@ -38,7 +37,7 @@ impl Bounds<'_> {
     }
 
     /// Fails if another promotion has opened the sealed topics meanwhile.
-    fn fence(&self, state: &State, topics: &TopicIds) -> MirrorResult<Vec<Change>> {
+    fn fence(&self, state: &State, topics: &TopicIds) -> CopyResult<Vec<Change>> {
         match self {
             Self::Sealed(_) => advance(state, topics, &Phase::Sealing, |_| false),
             Self::Open(_) => Ok(Vec::new()),
@@ -76,7 +75,7 @@ impl Mirror {
         topics: &TopicIds,
         at_source: &Positions,
         logs: &Logs,
-    ) -> MirrorResult<Judgement> {
+    ) -> CopyResult<Judgement> {
         // This comes first, because a commit can replace the only offset which shows that a group has moved.
         let mut judgement = Box::pin(self.settle_leftovers(topics, at_source)).await;
         judgement
@@ -85,7 +84,7 @@ impl Mirror {
     }
 
     /// Gives the groups their safe positions. One that has none begins at the log's start.
-    pub(super) async fn force_positions(&self, topics: &TopicIds, logs: &Logs) -> MirrorResult<Judgement> {
+    pub(super) async fn force_positions(&self, topics: &TopicIds, logs: &Logs) -> CopyResult<Judgement> {
         let safe = self.stored_positions(topics, |it| Some(it.safe.unwrap_or_default()));
         let set = async || {
             let uncovered = self.uncovered_topics().await?;
@@ -95,7 +94,7 @@ impl Mirror {
     }
 
     /// Sees to the groups of the topics that an earlier promotion has opened.
-    pub(super) async fn finish_positions(&self, topics: &TopicIds, promotion: &Promotion) -> MirrorResult {
+    pub(super) async fn finish_positions(&self, topics: &TopicIds, promotion: &Promotion) -> CopyResult {
         let set = async || Box::pin(self.set_owed_positions(topics, promotion.is_forced)).await;
         let (judgement, unchecked) = self.destination.persist(set).await?;
         let on_loss = if promotion.is_forced {
@@ -121,7 +120,7 @@ impl Mirror {
 
     /// Fails if the promotion could not take back an offset that the copier has committed. A group without
     /// offsets is noticed, but this one would start as if all were well, and its output would be missing.
-    pub(super) fn check_no_group_is_ahead(&self, topics: &TopicIds) -> MirrorResult {
+    pub(super) fn check_no_group_is_ahead(&self, topics: &TopicIds) -> CopyResult {
         let mut ahead = positions::stored(&self.state(), topics);
         ahead.retain(|group, stored| {
             self.settings.has_group(&group.id) && stored.values().any(|it| it.is_ahead)
@@ -142,7 +141,7 @@ impl Mirror {
         &self,
         topics: &TopicIds,
         is_forced: bool,
-    ) -> MirrorResult<(Judgement, Failures)> {
+    ) -> CopyResult<(Judgement, Failures)> {
         let mut owed = self.stored_positions(topics, |it| it.owed);
         if topics.is_empty() || (owed.is_empty() && !is_forced) {
             return Ok(Default::default());
@@ -178,7 +177,7 @@ impl Mirror {
             let Some(error) = positions.keys().find_map(|name| spans.get(name)?.as_ref().err()) else {
                 continue;
             };
-            let error = MirrorError::Destination(group.error(error));
+            let error = CopyError::Destination(group.error(error));
             match uncovered.is_empty() {
                 true => add_failure(&mut judgement, error),
                 false => drop(unchecked.insert(group.clone(), error)),
@@ -216,7 +215,7 @@ impl Mirror {
             if let Some(error) = here.read.failed.get(group)
                 && positions.keys().any(is_past_start)
             {
-                unread.insert(group.clone(), MirrorError::Destination(group.error(error)));
+                unread.insert(group.clone(), CopyError::Destination(group.error(error)));
                 return false;
             }
             if let Some(started) = here.group(group, &state, &all).filter(|it| !it.is_mirrored()) {
@@ -244,7 +243,7 @@ impl Mirror {
         )
     }
 
-    async fn uncovered_topics(&self) -> MirrorResult<Vec<String>> {
+    async fn uncovered_topics(&self) -> CopyResult<Vec<String>> {
         let copy = self.destination.metadata(None).await.at_destination()?;
         let mut uncovered =
             Outputs::of(&self.state(), &self.settings.name).uncovered(|name| id_of(copy.topic(name).ok()?));
@@ -273,7 +272,7 @@ impl Mirror {
         last: &Positions,
         bounds: &Bounds<'_>,
         uncovered: Vec<String>,
-    ) -> MirrorResult<Judgement> {
+    ) -> CopyResult<Judgement> {
         let wanted = match uncovered.is_empty() {
             true => last.clone(),
             false => positions::floors(last, |_| Some(0)),
@@ -297,7 +296,7 @@ impl Mirror {
         wanted: &Positions,
         last: &Positions,
         bounds: &Bounds<'_>,
-    ) -> MirrorResult<Judgement> {
+    ) -> CopyResult<Judgement> {
         let here = self
             .groups_here(&Vec::from_iter(wanted.keys().cloned()), topics)
             .await;
@@ -330,7 +329,7 @@ impl Mirror {
         let fence = async || self.store.update(&|state| bounds.fence(state, topics)).await;
         let mut failures = self.destination.commit_all(commits, fence).await?;
         for (group, error) in &here.read.failed {
-            failures.insert(group.clone(), MirrorError::Destination(group.error(error)));
+            failures.insert(group.clone(), CopyError::Destination(group.error(error)));
         }
         let note_owed = |state: &State| {
             let changes = positions::changes(state, topics, last, |group, name, last, stored| {
@@ -423,11 +422,7 @@ impl Mirror {
     }
 
     /// The positions from before the cut-over are the mirror's to replace.
-    pub(super) async fn adopt_positions(
-        &self,
-        claims: &Claims,
-        upstream: &State,
-    ) -> MirrorResult<Vec<Change>> {
+    pub(super) async fn adopt_positions(&self, claims: &Claims, upstream: &State) -> CopyResult<Vec<Change>> {
         let topics = TopicIds::from_iter(
             claims
                 .iter()
@@ -446,7 +441,7 @@ impl Mirror {
         let promoted = TopicIds::from_iter(promoted);
         let mirrored = positions::stored(upstream, &promoted).into_keys();
         let groups = Vec::from_iter(mirrored.chain(listed.iter().map(Group::from)));
-        let mut old = positions::read(&self.destination, &groups, &topics).await;
+        let mut old = kavka_copying::positions::read(&self.destination, &groups, &topics).await;
         // A group that is denied holds up no topic. The copier reports it when it has positions for it.
         old.failed
             .retain(|_, error| error.code() != ErrorCode::GroupAuthorizationFailed);

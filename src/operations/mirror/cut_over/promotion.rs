@@ -13,22 +13,22 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use tokio::time::sleep;
 
-use super::opening::or_note;
-use crate::check::some_of;
-use crate::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate};
-use crate::destination::{Failures, first_of};
-use crate::error::{At, refuse};
-use crate::matching::end_of;
-use crate::positions::{COMMIT_SECONDS, Outputs, TopicIds};
-use crate::reading::{answer_for, id_of, partitions_of};
-use crate::retention::remembered;
-use crate::survey::spans;
-use crate::{Mirror, MirrorError, MirrorResult, Patterns};
+use crate::Mirror;
+use crate::positions::Outputs;
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::{Change, Phase, State, TopicEntry};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::CopyAnswer;
-use kavka_protocol::ErrorCode;
+use kavka_copying::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate};
+use kavka_copying::destination::{Failures, first_of};
+use kavka_copying::matching::end_of;
+use kavka_copying::opening::{or_note, takes_no_copies};
+use kavka_copying::positions::{COMMIT_SECONDS, TopicIds};
+use kavka_copying::reading::{answer_for, id_of, partitions_of, spans};
+use kavka_copying::retention::remembered;
+use kavka_copying::selection::Patterns;
+use kavka_copying::sentences::some_of;
+use kavka_copying::{At, CopyError, CopyResult, refuse};
 use kavka_shell::units::{counted, duration};
 
 pub struct Promotion {
@@ -49,7 +49,7 @@ pub(super) fn advance(
     topics: &TopicIds,
     new: &Phase,
     may_precede: impl Fn(&Phase) -> bool,
-) -> MirrorResult<Vec<Change>> {
+) -> CopyResult<Vec<Change>> {
     let changes = topics.iter().map(|(name, id)| match state.topics.get(name) {
         Some(entry)
             if entry.id.as_ref() == Some(id) && (entry.phase == *new || may_precede(&entry.phase)) =>
@@ -78,7 +78,7 @@ pub(super) fn advance(
 
 impl Mirror {
     /// Succeeds only when producers can write.
-    pub fn promote<'a>(&'a self, promotion: &'a Promotion) -> LocalBoxFuture<'a, MirrorResult> {
+    pub fn promote<'a>(&'a self, promotion: &'a Promotion) -> LocalBoxFuture<'a, CopyResult> {
         Box::pin(async move {
             let (mut chosen, mut failures) = self.matching_topics(&promotion.topics).await?;
             if !promotion.is_forced {
@@ -133,7 +133,7 @@ impl Mirror {
         &self,
         chosen: &mut BTreeMap<String, TopicEntry>,
         promotion: &Promotion,
-    ) -> MirrorResult<Failures> {
+    ) -> CopyResult<Failures> {
         let ids = chosen
             .iter()
             .filter_map(|(name, it)| Some((name.clone(), it.id.clone()?)));
@@ -146,7 +146,7 @@ impl Mirror {
         for (name, reason) in self.reported_left_out() {
             if promotion.topics.matches(&name) && !chosen.contains_key(&name) {
                 judgement.topic(&name, &TopicFate::LeftOut(reason.clone()), Stage::Final);
-                absent.insert(name, MirrorError::Refused(reason));
+                absent.insert(name, CopyError::Refused(reason));
             }
         }
         // Until the copy of a topic has begun, or begun again, the state has at most a claim on it.
@@ -200,7 +200,7 @@ impl Mirror {
         &self,
         promoted: &BTreeMap<String, TopicEntry>,
         failures: &Failures,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         promoted
             .keys()
             .for_each(|name| self.say(format!("{name} is promoted.")));
@@ -235,7 +235,7 @@ impl Mirror {
     }
 
     /// Returns the findings that it has named.
-    async fn seal_as_planned(&self, topics: &TopicIds, promotion: &Promotion) -> MirrorResult<Judgement> {
+    async fn seal_as_planned(&self, topics: &TopicIds, promotion: &Promotion) -> CopyResult<Judgement> {
         let is_copying = |phase: &Phase| *phase == Phase::Copying;
         let give_back =
             |state: &State| advance(state, topics, &Phase::Copying, |phase| *phase == Phase::Sealing);
@@ -282,7 +282,7 @@ impl Mirror {
         is_taken: impl Fn(&str, &Phase) -> bool,
         patterns: &Patterns,
         copy: &Metadata,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let mut late = BTreeMap::from_iter(
             self.state()
                 .topics_of(&self.settings.name)
@@ -306,7 +306,7 @@ impl Mirror {
     }
 
     /// Returns the topics that could not be sealed. They hold up no other.
-    async fn seal_by_force(&self, topics: &TopicIds) -> MirrorResult<Failures> {
+    async fn seal_by_force(&self, topics: &TopicIds) -> CopyResult<Failures> {
         let is_unfinished =
             |phase: &Phase| matches!(phase, Phase::Copying | Phase::Returning | Phase::Stopped { .. });
         self.tell_of_lag(topics);
@@ -365,7 +365,7 @@ impl Mirror {
     pub(super) async fn copies_of(
         &self,
         topics: &TopicIds,
-    ) -> MirrorResult<(Metadata, Vec<TopicPartition>, Failures)> {
+    ) -> CopyResult<(Metadata, Vec<TopicPartition>, Failures)> {
         let copy = self.destination.metadata(None).await.at_destination()?;
         let (mut names, mut absent) = (Vec::new(), Failures::new());
         for (name, id) in topics {
@@ -375,7 +375,7 @@ impl Mirror {
                     let text = format!(
                         "The copy of {name} was deleted at the destination. Leave it out of --topics."
                     );
-                    absent.insert(name.clone(), MirrorError::Refused(text));
+                    absent.insert(name.clone(), CopyError::Refused(text));
                 }
             }
         }
@@ -383,7 +383,7 @@ impl Mirror {
     }
 
     /// Returns once the copier can neither append nor commit any more, except to the topics that have failed.
-    async fn seal(&self, topics: &TopicIds) -> MirrorResult<(Logs, Failures)> {
+    async fn seal(&self, topics: &TopicIds) -> CopyResult<(Logs, Failures)> {
         sleep(self.seconds(COMMIT_SECONDS + 1)).await;
         let take = async || {
             let (copy, names, mut failures) = self.copies_of(topics).await?;
@@ -413,7 +413,7 @@ impl Mirror {
         self.destination.persist_by_topic(take).await
     }
 
-    async fn record_ends(&self, topics: &TopicIds, logs: &Logs) -> MirrorResult {
+    async fn record_ends(&self, topics: &TopicIds, logs: &Logs) -> CopyResult {
         let opening = Phase::Opening {
             at_ms: self.clock.now_ms(),
         };
@@ -441,7 +441,7 @@ impl Mirror {
         patterns: &Patterns,
         opened: &TopicIds,
         named: &Judgement,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let judge = async || {
             self.check_is_own_source().await?;
             let confirmed = self.confirm_leaders().await;
@@ -474,18 +474,11 @@ impl Mirror {
     }
 }
 
-fn both(first: MirrorResult, second: MirrorResult) -> MirrorResult {
+fn both(first: CopyResult, second: CopyResult) -> CopyResult {
     match (first, second) {
         (Err(first), Err(second)) => refuse!("{first}\n{second}"),
         (first, second) => first.and(second),
     }
-}
-
-pub(super) fn takes_no_copies(code: ErrorCode) -> bool {
-    matches!(
-        code,
-        ErrorCode::InvalidTopicException | ErrorCode::UnsupportedVersion
-    )
 }
 
 /// The `age` of the copied offsets is unknown until the copier has reported one.

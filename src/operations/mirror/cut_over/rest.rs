@@ -7,15 +7,15 @@ use futures_util::future::join;
 use tokio::time::{Instant, sleep_until};
 
 use crate::copier::places;
-use crate::error::{At, refuse};
-use crate::positions::{self, Group, Positions, TopicIds};
-use crate::reading::confirmation::confirmed_metadata;
-use crate::reading::{Offsets, about, answer_for, offsets, partitions_of};
-use crate::{Mirror, MirrorError, MirrorResult};
+use crate::{Mirror, positions};
 use kavka_cluster_client::activity::{Direction, one_line};
 use kavka_cluster_client::admin::groups::ListedGroup;
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_concepts::TopicPartition;
+use kavka_copying::positions::{Group, Positions, TopicIds, may_have_members};
+use kavka_copying::reading::confirmation::confirmed_metadata;
+use kavka_copying::reading::{Offsets, about, answer_for, offsets, partitions_of};
+use kavka_copying::{At, CopyError, CopyResult, refuse};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::LATEST;
 
@@ -29,7 +29,7 @@ pub(super) struct Standstill {
 }
 
 impl Standstill {
-    pub fn check_unchanged(&self, later: &Self) -> MirrorResult {
+    pub fn check_unchanged(&self, later: &Self) -> CopyResult {
         if let Some((name, _)) = later
             .ends
             .iter()
@@ -47,7 +47,7 @@ impl Standstill {
 
 impl Mirror {
     /// It gives up at the first obstacle after `patience`.
-    pub(super) async fn await_rest(&self, topics: &TopicIds, patience: Duration) -> MirrorResult<Standstill> {
+    pub(super) async fn await_rest(&self, topics: &TopicIds, patience: Duration) -> CopyResult<Standstill> {
         self.say(format!(
             "Waiting until the source has been idle for {REST_SECONDS} seconds, and all is copied."
         ));
@@ -75,7 +75,7 @@ impl Mirror {
                     last = Some((now, Instant::now()));
                     obstacle
                 }
-                (Err(error @ MirrorError::Source(_)), _) => Some(error),
+                (Err(error @ CopyError::Source(_)), _) => Some(error),
                 // An open transaction or an active group ends the look before it can see who else writes.
                 (Err(error), _) => {
                     Box::pin(self.name_writers(topics, began, &mut named_writers)).await;
@@ -83,7 +83,7 @@ impl Mirror {
                 }
             };
             match obstacle {
-                Some(error @ MirrorError::Source(_)) if began.elapsed() >= patience => {
+                Some(error @ CopyError::Source(_)) if began.elapsed() >= patience => {
                     refuse!(
                         "{error}\nNothing was promoted. If the source is lost, --force promotes what was copied."
                     )
@@ -125,7 +125,7 @@ impl Mirror {
         }
     }
 
-    pub(super) async fn standstill(&self, topics: &TopicIds) -> MirrorResult<Standstill> {
+    pub(super) async fn standstill(&self, topics: &TopicIds) -> CopyResult<Standstill> {
         let source = confirmed_metadata(&self.source, &self.settings.selection);
         let (source, copy) = Box::pin(join(source, self.destination.metadata(None))).await;
         let (source, copy, mut names) = (source.at_source()?, copy.at_destination()?, Vec::new());
@@ -159,7 +159,7 @@ impl Mirror {
         let mut groups = BTreeSet::from_iter(positions::stored(&self.state(), topics).into_keys());
         groups.retain(|group| self.settings.has_group(&group.id));
         groups.extend(listed.iter().map(Group::from));
-        let read = positions::read_stable(&self.source, &Vec::from_iter(groups), topics).await;
+        let read = kavka_copying::positions::read_stable(&self.source, &Vec::from_iter(groups), topics).await;
         self.check_no_members(&listed, &read.positions, topics).await?;
         // This is no failure of the source, for which the user would be told of --force.
         if read
@@ -189,8 +189,8 @@ impl Mirror {
         listed: &[ListedGroup],
         positions: &Positions,
         topics: &TopicIds,
-    ) -> MirrorResult {
-        let active = || listed.iter().filter(|it| positions::may_have_members(it));
+    ) -> CopyResult {
+        let active = || listed.iter().filter(|it| may_have_members(it));
         let ids = |kinds: &[&str]| {
             Vec::from_iter(
                 active()
@@ -223,7 +223,7 @@ impl Mirror {
         Ok(())
     }
 
-    async fn check_all_copied(&self, ends: &Offsets) -> MirrorResult {
+    async fn check_all_copied(&self, ends: &Offsets) -> CopyResult {
         let names: Vec<TopicPartition> = ends.keys().cloned().collect();
         let copied = offsets(&self.destination, &names, LATEST)
             .await

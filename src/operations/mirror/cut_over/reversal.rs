@@ -9,19 +9,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::{StreamExt, stream};
 
 use crate::clusters::removal_of_parts;
-use crate::configs::{self, COPIED_KEYS, Retention, Values, limits};
-use crate::destination::{Unset, first_of};
-use crate::error::{At, refuse, stop};
-use crate::matching::{LastCopied, Tail, end_of, match_tails};
-use crate::reading::{Place, answer_for, id_of, offsets, partitions_of, some_offsets};
-use crate::retention;
-use crate::{Mirror, MirrorError, MirrorResult, SIDE_BY_SIDE, Settings, history};
+use crate::configs::limits;
+use crate::{Mirror, Settings, history, retention};
 use kavka_cluster_client::mirror_state::{
     Change, CopyEnd, EpochStart, PartitionEntry, Phase, STATE_TOPIC, SourceEnd, State, TopicEntry,
 };
 use kavka_cluster_client::{ByPartition, Metadata, Topic};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::{CopyAnswer, MARK, MARK_KEY};
+use kavka_copying::configs::{COPIED_KEYS, Retention, Values};
+use kavka_copying::destination::{Unset, first_of};
+use kavka_copying::matching::{LastCopied, Tail, end_of, match_tails};
+use kavka_copying::reading::{Place, answer_for, id_of, offsets, partitions_of, some_offsets};
+use kavka_copying::retention::unmask;
+use kavka_copying::{At, CopyError, CopyResult, SIDE_BY_SIDE, configs, refuse, stop};
 use kavka_protocol::special_timestamps::LATEST;
 
 /// What a topic of the source is to a mirror.
@@ -114,7 +115,7 @@ impl Sides<'_> {
             .unwrap_or(CopyEnd { offset: 0, epoch: -1 })
     }
 
-    fn check_end(&self, name: &TopicPartition, end: i64) -> MirrorResult {
+    fn check_end(&self, name: &TopicPartition, end: i64) -> CopyResult {
         match self.recorded_end(name).offset {
             recorded if recorded == end => Ok(()),
             recorded => stop!(
@@ -125,7 +126,7 @@ impl Sides<'_> {
 }
 
 /// The copy can do without another config that the destination refuses, but not without the mark.
-fn check_marked(unset: Unset) -> MirrorResult {
+fn check_marked(unset: Unset) -> CopyResult {
     match unset.refused.into_iter().find(|(_, key, _)| key == MARK_KEY) {
         Some((.., error)) => Err(error).at_destination(),
         None => first_of(unset.failures),
@@ -141,7 +142,7 @@ impl Mirror {
         source: &Metadata,
         copy: &Metadata,
         upstream: &State,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let sides = Sides {
             source,
             copy,
@@ -154,7 +155,7 @@ impl Mirror {
         for (name, values) in described {
             result = result.and(values.map(|it| drop(configs.insert(name, it))).at_destination());
         }
-        (configs.iter_mut()).for_each(|(name, values)| retention::unmask(values, name, &self.state()));
+        (configs.iter_mut()).for_each(|(name, values)| unmask(values, name, &self.state()));
         let claims = self.claim_back(&sides, &configs).await?;
         let marked = limits(MARK, &self.retention_while_marked());
         let in_use = self.still_in_use(&sides, &claims).await?;
@@ -181,7 +182,7 @@ impl Mirror {
                     changes.extend(entries);
                     Phase::Copying
                 }
-                Err(MirrorError::Stop(mut reason)) => {
+                Err(CopyError::Stop(mut reason)) => {
                     // The mark would keep the coordinator from ending such a transaction.
                     let is_open = |name: &TopicPartition| {
                         answer_for(&logs, name).is_ok_and(|it| !it.open_transactions.is_empty())
@@ -216,7 +217,7 @@ impl Mirror {
 
     /// The topics that have taken records since their copies were promoted. After a drill at the other site,
     /// these are the production's, and must not refuse their producers even for a moment.
-    async fn still_in_use(&self, sides: &Sides<'_>, claims: &Claims) -> MirrorResult<BTreeSet<String>> {
+    async fn still_in_use(&self, sides: &Sides<'_>, claims: &Claims) -> CopyResult<BTreeSet<String>> {
         let (mut by_time, mut in_use) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
         for topic in claims.keys() {
             if let Phase::Promoted { at_ms } = sides.upstream.topics[topic].phase {
@@ -236,7 +237,7 @@ impl Mirror {
         Ok(in_use)
     }
 
-    async fn store_if_claimed(&self, claims: &Claims, changes: Vec<Change>) -> MirrorResult {
+    async fn store_if_claimed(&self, claims: &Claims, changes: Vec<Change>) -> CopyResult {
         let finish = |state: &State| {
             let is_current = claims
                 .iter()
@@ -246,11 +247,7 @@ impl Mirror {
         self.store.update(&finish).await
     }
 
-    async fn claim_back(
-        &self,
-        sides: &Sides<'_>,
-        configs: &BTreeMap<String, Values>,
-    ) -> MirrorResult<Claims> {
+    async fn claim_back(&self, sides: &Sides<'_>, configs: &BTreeMap<String, Values>) -> CopyResult<Claims> {
         let claims = Claims::from_iter(configs.iter().filter_map(|(name, configs)| {
             let theirs = sides.upstream.topics.get(name)?;
             let limit = configs.get(MARK_KEY).filter(|_| !configs::is_marked(configs));
@@ -297,7 +294,7 @@ impl Mirror {
         sides: &Sides<'_>,
         logs: &ByPartition<CopyAnswer>,
         retention: Retention,
-    ) -> MirrorResult<Vec<Change>> {
+    ) -> CopyResult<Vec<Change>> {
         let here = sides.copy.topic(topic).at_destination()?;
         let names = partitions_of(topic, here);
         let Phase::Promoted { at_ms } = sides.upstream.topics[topic].phase else {
@@ -359,11 +356,11 @@ impl Mirror {
         }
         for (name, verdict) in match_tails(&self.destination, &tails).await {
             match verdict {
-                Err(MirrorError::Stop(_)) => {
+                Err(CopyError::Stop(_)) => {
                     stop!("{name} has other records here than those that were copied from it.")
                 }
-                Err(MirrorError::Source(error)) => return Err(error).at_destination(),
-                Err(MirrorError::Destination(error)) => return Err(error).at_source(),
+                Err(CopyError::Source(error)) => return Err(error).at_destination(),
+                Err(CopyError::Destination(error)) => return Err(error).at_source(),
                 verdict => verdict?,
             }
         }

@@ -4,16 +4,17 @@ use std::collections::BTreeSet;
 
 use tokio::time::{Instant, sleep};
 
-use super::{
-    COPYING_POSITIONS, Group, GroupsHere, Positions, PositionsRead, TopicIds, about_own_offset,
-    hidden_groups, offset_in, read, stored, stored_at,
-};
-use crate::completeness::{Judgement, Kind, Part};
-use crate::error::At;
-use crate::reading::{answer_for, some_offsets};
+use super::{COPYING_POSITIONS, GroupsHere, stored, stored_at};
+use crate::Mirror;
 use crate::survey::is_taken_back;
-use crate::{Mirror, MirrorResult, Patterns};
 use kavka_cluster_client::mirror_state::{Phase, State};
+use kavka_copying::completeness::{Judgement, Kind, Part};
+use kavka_copying::positions::{
+    Group, Positions, PositionsRead, TopicIds, about_own_offset, hidden_groups, offset_in, read,
+};
+use kavka_copying::reading::{answer_for, some_offsets};
+use kavka_copying::selection::Patterns;
+use kavka_copying::{At, CopyResult};
 use kavka_protocol::special_timestamps::EARLIEST;
 
 /// Within this time, a running copier gives a new group its positions or their floors.
@@ -21,7 +22,7 @@ const NEW_GROUP_SECONDS: u32 = 15;
 
 impl Mirror {
     /// Names the groups that get no positions because they are not chosen, or cannot be seen.
-    pub(crate) async fn judge_uncopied_groups(&self, topics: &TopicIds) -> MirrorResult<Judgement> {
+    pub(crate) async fn judge_uncopied_groups(&self, topics: &TopicIds) -> CopyResult<Judgement> {
         let mut judgement = hidden_groups(&self.source, &self.settings.selection)
             .await
             .at_source()?;
@@ -38,7 +39,7 @@ impl Mirror {
         known: BTreeSet<Group>,
         topics: &TopicIds,
         judgement: &mut Judgement,
-    ) -> MirrorResult<PositionsRead> {
+    ) -> CopyResult<PositionsRead> {
         let read = self
             .settings
             .selection
@@ -59,7 +60,7 @@ impl Mirror {
         &self,
         earlier: &Positions,
         topics: &TopicIds,
-    ) -> MirrorResult<(PositionsRead, Judgement)> {
+    ) -> CopyResult<(PositionsRead, Judgement)> {
         let names = BTreeSet::from_iter(earlier.values().flat_map(|it| it.keys().cloned()));
         let starts = some_offsets(&self.brief(&self.destination), &Vec::from_iter(names), EARLIEST)
             .await
@@ -105,7 +106,7 @@ impl Mirror {
         &self,
         upstream: &State,
         is_wanted: &dyn Fn(&str) -> bool,
-    ) -> MirrorResult<Judgement> {
+    ) -> CopyResult<Judgement> {
         let (mut topics, mut judgement) = (TopicIds::new(), Judgement::default());
         for (name, entry) in self.state().topics_of(&self.settings.name) {
             if matches!(entry.phase, Phase::Promoted { .. }) && is_wanted(name) {
@@ -154,7 +155,7 @@ impl Mirror {
         &self,
         upstream: &State,
         patterns: &Patterns,
-    ) -> MirrorResult<Judgement> {
+    ) -> CopyResult<Judgement> {
         let mut topics = self.copied_topics(&self.state());
         topics.retain(|name, _| patterns.matches(name));
         let mut judgement =

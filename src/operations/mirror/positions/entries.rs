@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Group, Positions, TopicIds};
 use kavka_cluster_client::mirror_state::{Change, GroupEntry, Position, State, of_topic};
 use kavka_concepts::TopicPartition;
+use kavka_copying::positions::{Group, Positions, TopicIds};
 
 pub(crate) fn stored_at<'a>(
     state: &'a State,

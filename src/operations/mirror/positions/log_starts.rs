@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use super::Positions;
 use kavka_concepts::TopicPartition;
+use kavka_copying::positions::{Positions, offset_in};
 
 const HOLD_SECONDS: u64 = 10;
 const REPARTITION_HOLD_SECONDS: u64 = 600;
@@ -73,7 +73,7 @@ pub(crate) fn floors(at_source: &Positions, start: impl Fn(&TopicPartition) -> O
 pub(crate) fn lift(positions: &mut Positions, floors: &Positions) {
     for (group, positions) in positions {
         for (name, (offset, _)) in positions {
-            *offset = super::offset_in(floors, group, name).unwrap_or(0).max(*offset);
+            *offset = offset_in(floors, group, name).unwrap_or(0).max(*offset);
         }
     }
 }

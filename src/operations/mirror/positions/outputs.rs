@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{Barrier, TopicIds};
 use kavka_cluster_client::mirror_state::{Change, OutputEntry, Phase, State, of_topic};
+use kavka_copying::positions::{Barrier, TopicIds};
 
 pub(crate) struct Outputs<'a> {
     state: &'a State,

@@ -7,10 +7,10 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::{Group, GroupPositions};
-use crate::completeness::Kind;
 use kavka_cluster_client::mirror_state::Position;
 use kavka_concepts::TopicPartition;
+use kavka_copying::completeness::Kind;
+use kavka_copying::positions::GroupPositions;
 use kavka_io::switches::{Rule, is_off};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,17 +70,6 @@ impl Outcome<'_> {
             stored.previous = None;
         }
     }
-}
-
-/// Nothing shows whether a group has processed the records up to its own offset.
-pub(crate) fn about_own_offset(group: &Group, name: &TopicPartition, own: i64, wanted: i64) -> String {
-    format!(
-        "The group {} has its own offset {own} of {name}, in place of {wanted}. If that is from a trial \
-         read, or the group began without a committed offset, it skips the records in between. `kavka \
-         {}-groups --reset-offsets` moves it back.",
-        group.id,
-        if group.is_share_group { "share" } else { "consumer" }
-    )
 }
 
 fn chosen(from: &GroupPositions, is_chosen: impl Fn(&TopicPartition, i64) -> bool) -> GroupPositions {

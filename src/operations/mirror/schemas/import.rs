@@ -4,16 +4,16 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-use super::rules::{is_held, is_open, is_shared, raised_floor};
-use super::{Registries, unless_hidden};
-use crate::error::{At, refuse};
-use crate::{Mirror, MirrorResult};
+use super::Registries;
+use super::holding::{is_held, is_open, is_shared, raised_floor};
+use crate::Mirror;
 use kavka_cluster_client::mirror_state::{Change, STATE_TOPIC, State, SubjectEntry};
-use kavka_registry::client::{RegistryClient, SchemaText, SubjectVersion};
+use kavka_copying::schemas::unless_hidden;
+use kavka_copying::schemas::versions::{REFERENCE_DEPTH_MAX, is_present, write_floor};
+use kavka_copying::{At, CopyResult, refuse};
+use kavka_registry::client::SubjectVersion;
 use kavka_registry::copying::{SubjectConfig, context_and_name};
-use kavka_schema_formats::SchemaType;
 
-pub(crate) const REFERENCE_DEPTH_MAX: usize = 64;
 const KEPT_VERSIONS_MAX: usize = 8;
 
 pub(super) enum Comparison {
@@ -61,7 +61,7 @@ impl<'a> Importer<'a> {
     }
 
     /// It only reads.
-    pub async fn compare(&self, subject: &str, known: Option<u64>) -> MirrorResult<Comparison> {
+    pub async fn compare(&self, subject: &str, known: Option<u64>) -> CopyResult<Comparison> {
         let Registries { source, destination } = self.registries;
         let was_imported = self.mirror.state().subjects.contains_key(subject);
         let mut versions = source.all_versions(subject).await;
@@ -131,7 +131,7 @@ impl<'a> Importer<'a> {
         Ok(Comparison::Made(difference))
     }
 
-    async fn original(&self, subject: &str, number: i64) -> MirrorResult<SubjectVersion> {
+    async fn original(&self, subject: &str, number: i64) -> CopyResult<SubjectVersion> {
         match self
             .registries
             .source
@@ -147,7 +147,7 @@ impl<'a> Importer<'a> {
         }
     }
 
-    pub async fn write(&self, subject: &str, difference: &Difference) -> MirrorResult {
+    pub async fn write(&self, subject: &str, difference: &Difference) -> CopyResult {
         let (destination, mut config) = (&self.registries.destination, difference.config_here.clone());
         self.raise_floor(context_and_name(subject).0, difference.highest_id)
             .await?;
@@ -191,7 +191,7 @@ impl<'a> Importer<'a> {
         Ok(())
     }
 
-    async fn import(&self, original: &SubjectVersion, depth: usize) -> MirrorResult {
+    async fn import(&self, original: &SubjectVersion, depth: usize) -> CopyResult {
         let (destination, subject) = (&self.registries.destination, &original.subject);
         if depth > REFERENCE_DEPTH_MAX {
             refuse!("Its references have over {REFERENCE_DEPTH_MAX} levels.");
@@ -215,7 +215,7 @@ impl<'a> Importer<'a> {
         imported.at_destination()
     }
 
-    async fn begin_import(&self, subject: &str) -> MirrorResult {
+    async fn begin_import(&self, subject: &str) -> CopyResult {
         let destination = &self.registries.destination;
         let mode = destination
             .own_mode(subject)
@@ -242,7 +242,7 @@ impl<'a> Importer<'a> {
     }
 
     /// Makes sure that the destination's next ids are far from `id`, and from the source's next.
-    pub async fn raise_floor(&self, context: &str, id: u32) -> MirrorResult {
+    pub async fn raise_floor(&self, context: &str, id: u32) -> CopyResult {
         let known = self.floors.borrow().get(context).copied();
         if known.is_some_and(|(floor, highest)| raised_floor(floor, id, highest).is_none()) {
             return Ok(());
@@ -263,7 +263,7 @@ impl<'a> Importer<'a> {
     }
 
     /// Returns the destination's and the source's, or 0 for none.
-    async fn read_floors(&self, subject: &str) -> MirrorResult<(u32, u32)> {
+    async fn read_floors(&self, subject: &str) -> CopyResult<(u32, u32)> {
         let here = self
             .registries
             .destination
@@ -278,76 +278,4 @@ impl<'a> Importer<'a> {
             .map(|it| it.into_keys().next_back().unwrap_or(0))
             .into())
     }
-}
-
-/// It fails if the destination uses the version's number or id for something else.
-pub(crate) async fn is_present(
-    destination: &RegistryClient,
-    original: &SubjectVersion,
-) -> MirrorResult<bool> {
-    let SubjectVersion {
-        subject,
-        version,
-        id,
-        schema,
-    } = original;
-    let mut rival = destination
-        .any_version(subject, (*version).into())
-        .await
-        .at_destination()?;
-    let is_present = rival.is_some();
-    if !is_present
-        && let Some((user, number)) = destination
-            .users_of_id(context_and_name(subject).0, *id)
-            .await
-            .at_destination()?
-            .first()
-    {
-        rival = destination.any_version(user, *number).await.at_destination()?;
-    }
-    let Some(rival) = rival else { return Ok(false) };
-    if rival.id != *id {
-        refuse!(
-            "Version {version} of {subject} has the id {id}, but {} at the destination. Delete it there permanently, if no record needs it.",
-            rival.id
-        );
-    }
-    if !destination
-        .has_same_schema(&rival, schema)
-        .await
-        .at_destination()?
-    {
-        refuse!(
-            "The id {id} means another schema at the destination, in {}. Delete that permanently if no record needs it, or use an empty registry.",
-            rival.subject
-        );
-    }
-    Ok(is_present)
-}
-
-/// Returns the floor, which is a little above `lowest`.
-pub(crate) async fn write_floor(
-    destination: &RegistryClient,
-    subject: &str,
-    lowest: u32,
-) -> MirrorResult<u32> {
-    // By this, no two registries have the same floor.
-    let floor = lowest.saturating_add(fastrand::u32(..100_000));
-    if floor > i32::MAX as u32 {
-        refuse!("The source's ids are so high that they leave no room for the destination's.");
-    }
-    let text = format!(r#"{{"type":"fixed","name":"OwnIdsBeginAfter{floor}","size":1}}"#);
-    let schema = SchemaText::new(SchemaType::Avro, &text, Vec::new());
-    destination.begin_import(subject).await.at_destination()?;
-    destination
-        .import(&SubjectVersion {
-            subject: subject.to_owned(),
-            version: floor,
-            id: floor,
-            schema,
-        })
-        .await
-        .at_destination()?;
-    destination.delete(subject, None, false).await.at_destination()?;
-    Ok(floor)
 }

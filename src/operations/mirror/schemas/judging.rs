@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 
 use super::import::Importer;
-use super::listing::Listing;
 use super::{COPYING_SCHEMAS, Purpose, Registries, Visits, visit};
-use crate::check::{Remarks, some_of};
-use crate::completeness::{Judgement, Kind, OnLoss, Part};
-use crate::error::At;
-use crate::positions::TopicIds;
-use crate::{Mirror, MirrorError, MirrorResult};
+use crate::Mirror;
+use crate::check::Remarks;
 use kavka_cluster_client::mirror_state::STATE_TOPIC;
+use kavka_copying::completeness::{Judgement, Kind, OnLoss, Part};
+use kavka_copying::positions::TopicIds;
+use kavka_copying::schemas::listing::Listing;
+use kavka_copying::sentences::some_of;
+use kavka_copying::{At, CopyError, CopyResult};
 use kavka_shell::units::{counted, listed};
 
 /// The copier may be at the same subject, and a version can be deleted only after those that refer to it.
@@ -27,16 +28,12 @@ pub(super) fn unseen_parts(listing: &Listing, visits: &Visits) -> Judgement {
 
 impl Mirror {
     /// Copies the schemas of the topics that are being promoted, and notes those that stay behind.
-    pub(crate) async fn copy_last_schemas(
-        &self,
-        topics: &TopicIds,
-        judgement: &mut Judgement,
-    ) -> MirrorResult {
+    pub(crate) async fn copy_last_schemas(&self, topics: &TopicIds, judgement: &mut Judgement) -> CopyResult {
         let copied = self.note_schemas(topics, Purpose::Copy, judgement).await;
         match copied {
             // The promotion tries again after an outage, unless it may go on without the schemas.
-            Err(MirrorError::Source(_)) if self.settings.on_loss == OnLoss::Fail => copied,
-            Err(MirrorError::Source(_) | MirrorError::Refused(_)) => {
+            Err(CopyError::Source(_)) if self.settings.on_loss == OnLoss::Fail => copied,
+            Err(CopyError::Source(_) | CopyError::Refused(_)) => {
                 judgement.seen(Part::Schemas, "The schemas", copied);
                 Ok(())
             }
@@ -55,7 +52,7 @@ impl Mirror {
         topics: &TopicIds,
         purpose: Purpose,
         judgement: &mut Judgement,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let Some(registries) = self.registries().await? else {
             return Ok(());
         };
@@ -86,7 +83,7 @@ impl Mirror {
         registries: &Registries,
         topics: &BTreeSet<String>,
         purpose: Purpose,
-    ) -> MirrorResult<(Listing, Visits)> {
+    ) -> CopyResult<(Listing, Visits)> {
         let listing = self.chosen_subjects(registries, topics).await?;
         let (importer, mut visits) = (Importer::new(self, registries, &listing.guessed), Visits::new());
         if purpose == Purpose::Copy {
@@ -118,7 +115,7 @@ impl Mirror {
         registries: Registries,
         topics: &BTreeSet<String>,
         remarks: &mut Remarks,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let mut own = registries
             .destination
             .all_subjects()

@@ -1,21 +1,16 @@
-//! Copies schemas with their ids. `finding` finds a registry, and `listing` its subjects. `rules` chooses
-//! among those, `import` copies one, and `judging` names what the destination lacks.
+//! Copies schemas with their ids. `import` copies one subject, `holding` decides about its mode, and
+//! `judging` names what the destination lacks.
 //!
-//! A subject that is named after a mirrored topic stays in the mode IMPORT until that is promoted. A *shared
-//! subject* is named after no topic, so producers at the destination may need it at any time. It has that
-//! mode only while a version is written. The state has each subject before it gets the mode.
-//!
-//! A registry gives out ids above its highest. The *id floor* is an id far above the source's, which a softly
-//! deleted version of the subject `_kavka_mirrors` takes at the destination.
+//! A subject that is named after a mirrored topic stays in the mode IMPORT until that is promoted. Producers
+//! at the destination may need a shared subject at any time, so it has that mode only while a version is
+//! written. The state has each subject before it gets the mode.
 //!
 //! No registry tells what has changed. So the copier looks for new subjects and new ids, which records may
 //! need at once, and visits a few of the other subjects in turn.
 
-pub(crate) mod finding;
-pub(crate) mod import;
+mod holding;
+mod import;
 mod judging;
-pub(crate) mod listing;
-pub(crate) mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,22 +18,22 @@ use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt, stream};
 use tokio::time::sleep;
 
-use crate::completeness::Judgement;
-use crate::destination::may_pass;
-use crate::error::{At, refuse};
-use crate::positions::TopicIds;
+use crate::Mirror;
 use crate::settings::Side;
-use crate::{Mirror, MirrorError, MirrorResult, SIDE_BY_SIDE};
-use finding::{Registry, SEARCH_SECONDS, Search};
+use holding::{is_held, is_shared};
 use import::{Comparison, Importer};
-use kavka_cluster_client::ClusterError;
 use kavka_cluster_client::mirror_state::{Change, State, SubjectEntry};
-use kavka_protocol::ErrorCode;
-use kavka_registry::client::{RegistryCallError, RegistryCallResult, RegistryClient};
+use kavka_copying::completeness::Judgement;
+use kavka_copying::destination::may_pass;
+use kavka_copying::positions::TopicIds;
+use kavka_copying::schemas::finding::{Registry, SEARCH_SECONDS, Search};
+use kavka_copying::schemas::listing::{self, Listing};
+use kavka_copying::schemas::rules::topic_of;
+use kavka_copying::schemas::unless_hidden;
+use kavka_copying::{At, CopyError, CopyResult, SIDE_BY_SIDE, refuse};
+use kavka_registry::client::{RegistryCallResult, RegistryClient};
 use kavka_registry::copying::context_and_name;
-use kavka_shell::registry::{URL, client_of};
-use listing::Listing;
-use rules::{is_held, is_shared, topic_of};
+use kavka_shell::registry::URL;
 
 pub(crate) const COPYING_SCHEMAS: &str = "copying the schemas";
 /// A pass ends after so many subjects, so that a first copy does not keep new ids waiting.
@@ -80,51 +75,11 @@ enum Purpose {
     Copy,
 }
 
-/// `Refused` is about one subject, and any other error ends the pass.
-fn registry_error(error: RegistryCallError, side: fn(ClusterError) -> MirrorError) -> MirrorError {
-    let at_side = |code, advice: &str| side(ClusterError::api(code, format!("{advice}{error}")));
-    match error {
-        RegistryCallError::Refused { status: 401, .. } => at_side(
-            ErrorCode::SaslAuthenticationFailed,
-            "The schema registry needs a valid basic.auth.user.info or bearer.auth.token. ",
-        ),
-        // A registry may answer so for one schema that it cannot read.
-        RegistryCallError::Refused {
-            code: 500 | 50001, ..
-        }
-        | RegistryCallError::Foreign(400 | 500) => {
-            MirrorError::Refused(at_side(ErrorCode::UnknownServerError, "").to_string())
-        }
-        _ if error.is_outage() => at_side(ErrorCode::NetworkException, ""),
-        _ => {
-            MirrorError::Refused(at_side(ErrorCode::InvalidRequest, "The schema registry says: ").to_string())
-        }
-    }
-}
-
-impl<T> At<T> for RegistryCallResult<T> {
-    fn at_source(self) -> MirrorResult<T> {
-        self.map_err(|error| registry_error(error, MirrorError::Source))
-    }
-
-    fn at_destination(self) -> MirrorResult<T> {
-        self.map_err(|error| registry_error(error, MirrorError::Destination))
-    }
-}
-
-/// What the mirror's user may not see counts as missing.
-pub(crate) fn unless_hidden<T: Default>(answer: RegistryCallResult<T>) -> RegistryCallResult<T> {
-    match answer {
-        Err(RegistryCallError::Refused { status: 403, .. }) => Ok(T::default()),
-        answer => answer,
-    }
-}
-
 fn url_of(side: &Side) -> Option<&str> {
     side.properties.text(URL).filter(|url| !url.is_empty())
 }
 
-fn verdict(visits: &Visits) -> MirrorResult {
+fn verdict(visits: &Visits) -> CopyResult {
     let mut failed = visits
         .iter()
         .filter_map(|(name, it)| Some((name, it.failure.as_ref()?)));
@@ -197,7 +152,7 @@ async fn visit(
     visits: &mut Visits,
     pass: u64,
     purpose: Purpose,
-) -> MirrorResult {
+) -> CopyResult {
     for subjects in subjects.chunks(SIDE_BY_SIDE) {
         let compared = subjects
             .iter()
@@ -229,7 +184,7 @@ async fn visit(
                         ..Visit::default()
                     }
                 }
-                Err(MirrorError::Refused(why)) => (visit.fingerprint, visit.failure) = (None, Some(why)),
+                Err(CopyError::Refused(why)) => (visit.fingerprint, visit.failure) = (None, Some(why)),
                 Err(error) => return Err(error),
             }
             visit.pass = pass;
@@ -239,19 +194,19 @@ async fn visit(
 }
 
 impl Mirror {
-    fn named_registry(side: &Side) -> MirrorResult<Option<Registry>> {
+    fn named_registry(side: &Side) -> CopyResult<Option<Registry>> {
         let Some(url) = url_of(side).map(str::to_owned) else {
             return Ok(None);
         };
-        let client = client_of(&url, &side.properties);
+        let client = RegistryClient::from_properties(&url, &side.properties);
         let client = client.or_else(|error| refuse!("{}.{URL}: {error}", side.prefix))?;
         Ok(Some(Registry { url, client }))
     }
 
-    async fn destination_registry(&self) -> MirrorResult<Registry> {
+    async fn destination_registry(&self) -> CopyResult<Registry> {
         let search = Search {
             cluster: &self.destination,
-            side: MirrorError::Destination,
+            side: CopyError::Destination,
             setting: &format!("{}.{URL}", self.settings.destination.prefix),
             second: self.settings.second,
         };
@@ -262,7 +217,7 @@ impl Mirror {
     }
 
     /// Nothing is copied if the source has no registry, or if the file says that both sides share one.
-    async fn registries(&self) -> MirrorResult<Option<Registries>> {
+    async fn registries(&self) -> CopyResult<Option<Registries>> {
         let urls = [&self.settings.source, &self.settings.destination].map(url_of);
         let is_declined = match urls[usize::from(self.settings.is_reversed)] {
             Some(_) => urls[0] == urls[1],
@@ -270,7 +225,7 @@ impl Mirror {
         };
         let search = Search {
             cluster: &self.source,
-            side: MirrorError::Source,
+            side: CopyError::Source,
             setting: &format!("{}.{URL}", self.settings.source.prefix),
             second: self.settings.second,
         };
@@ -298,7 +253,7 @@ impl Mirror {
         &self,
         registries: &Registries,
         topics: &BTreeSet<String>,
-    ) -> MirrorResult<Listing> {
+    ) -> CopyResult<Listing> {
         let mut listing = Listing::read(&registries.source, topics).await?;
         let (state, source) = (self.state(), &self.settings.source);
         listing.has_login = url_of(source).is_some_and(|url| listing::has_login(url, &source.properties));
@@ -319,7 +274,7 @@ impl Mirror {
         &self,
         memory: &mut SchemaMemory,
         note: &dyn Fn(Judgement),
-    ) -> MirrorResult {
+    ) -> CopyResult {
         if memory.registries.is_none() {
             memory.registries = match self.registries().await {
                 // Other jobs report an outage, and the cluster may have no registry at all.
@@ -374,7 +329,7 @@ impl Mirror {
     }
 
     /// Only the copier removes entries, because a request of its own may have set the mode after a promotion.
-    async fn forget_released_subjects(&self, destination: &RegistryClient) -> MirrorResult {
+    async fn forget_released_subjects(&self, destination: &RegistryClient) -> CopyResult {
         self.store.refresh().await?;
         for subjects in self
             .subjects_to_release(&TopicIds::new())
@@ -405,7 +360,7 @@ impl Mirror {
             .collect()
     }
 
-    pub(crate) async fn release_schemas(&self, topics: &TopicIds) -> MirrorResult {
+    pub(crate) async fn release_schemas(&self, topics: &TopicIds) -> CopyResult {
         match self.subjects_to_release(topics).as_slice() {
             [] => Ok(()),
             subjects => end_imports(&self.destination_registry().await?.client, subjects).await,
@@ -413,7 +368,7 @@ impl Mirror {
     }
 }
 
-async fn end_imports(destination: &RegistryClient, subjects: &[String]) -> MirrorResult {
+async fn end_imports(destination: &RegistryClient, subjects: &[String]) -> CopyResult {
     for subjects in subjects.chunks(SIDE_BY_SIDE) {
         let ended = join_all(subjects.iter().map(|it| destination.end_import(it))).await;
         ended.into_iter().try_for_each(At::at_destination)?;

@@ -1,5 +1,4 @@
-//! Names the input that would be taken otherwise than it was meant: patterns, and the keys of a mirror's
-//! file. Pure.
+//! Names the keys and lines of a mirror's file that would be taken otherwise than they were meant. Pure.
 //!
 //! No message repeats a value or a stray line, because either may be a password.
 
@@ -33,48 +32,6 @@ const CLIENT_KEYS: [&str; 7] = [
 const REGISTRY_LOGIN_KEYS: [&str; 2] = ["basic.auth.user.info", "bearer.auth.token"];
 /// MirrorMaker 2 has these in front of the settings that only one of its clients gets.
 const CLIENT_PREFIXES: [&str; 4] = ["consumer.", "producer.", "admin.", "cluster."];
-
-pub(crate) fn is_name_letter(letter: char) -> bool {
-    letter.is_alphanumeric() || "._-".contains(letter)
-}
-
-/// The regular expression for a pattern that looks like a shell's, such as `orders.*` for `orders*`.
-pub(crate) fn respelled(pattern: &str) -> Option<String> {
-    let (mut meant, mut last) = (String::new(), None);
-    for letter in pattern.chars() {
-        // Behind a dot, a class or a group, these signs are meant as in a regular expression.
-        let follows_name = last.is_none_or(|it| it == '?' || (it != '.' && is_name_letter(it)));
-        match letter {
-            '*' if follows_name => meant.push_str(".*"),
-            '?' if follows_name => meant.push('.'),
-            '\\' => return None,
-            letter => meant.push(letter),
-        }
-        last = Some(letter);
-    }
-    (meant != pattern).then_some(meant)
-}
-
-/// The warning about one entry of a list of patterns. `key` names the setting or the flag.
-pub(crate) fn of_pattern(key: &str, pattern: &str) -> Option<String> {
-    // The name of a group may hold any character.
-    let is_of_topics = !key.contains("groups");
-    let advice =
-        if pattern.contains(" #") || pattern.contains("\t#") || (is_of_topics && pattern.contains('#')) {
-            "includes the comment. Put that on a line of its own".to_owned()
-        } else if pattern.contains([' ', '\t', ';']) && (is_of_topics || pattern.contains('*')) {
-            "is one pattern. Put commas between several".to_owned()
-        } else if pattern.starts_with('!') {
-            "leaves nothing out, because ! has no special meaning here".to_owned()
-        } else {
-            format!(
-                "is a regular expression, in which * and ? apply only to the character before them. \
-             For what it would match in a shell, write '{}'",
-                respelled(pattern)?
-            )
-        };
-    Some(format!("In {key}, '{pattern}' {advice}."))
-}
 
 fn looks_like_key(key: &str) -> bool {
     key.contains('.') && key.chars().all(|it| it.is_ascii_lowercase() || it == '.')
@@ -197,28 +154,6 @@ pub(crate) fn of_lines(text: &str) -> BTreeSet<String> {
 #[cfg(test)]
 mod mistakes_test {
     use super::*;
-
-    #[test]
-    fn pattern_of_a_shell_gets_its_right_spelling() {
-        for (pattern, expected) in [
-            ("orders*", "write 'orders.*'"),
-            ("a.*-eu-??", "write 'a.*-eu-..'"),
-            ("a*|b*", "write 'a.*|b.*'"),
-            ("pii.* # stays", "comment"),
-            ("a b", "commas"),
-            ("!a", "leaves nothing out"),
-        ] {
-            assert!(
-                of_pattern("topics", pattern).unwrap().contains(expected),
-                "{pattern}"
-            );
-        }
-        for pattern in [
-            "a", ".*", "a.*?", "a[0-9]*", r"a\d*", "a(-eu)?", "(?i)a", "my group",
-        ] {
-            assert_eq!(of_pattern("groups", pattern), None);
-        }
-    }
 
     #[test]
     fn lost_lines_and_backslashes_are_named() {

@@ -12,7 +12,8 @@ use kavka_cluster_client::admin::transactions::AbortMarker;
 use kavka_cluster_client::mirror_state::Phase;
 use kavka_cluster_client::{ClientSettings, Cluster};
 use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
-use kavka_mirror::{Patterns, Promotion};
+use kavka_copying::selection::Patterns;
+use kavka_mirror::Promotion;
 
 pub fn all_topics() -> Patterns {
     Patterns::new("topics", ".*").unwrap()
@@ -120,16 +121,22 @@ impl Sites {
     }
 
     pub fn attempt_promotion(&mut self, link: Link, topics: &str, is_forced: bool) -> Output {
-        let what = format!(
-            "a promotion of {topics}, by force: {is_forced}, {:?} at a loss",
+        self.start_promotion(link, topics, is_forced);
+        self.await_command(link.command_host())
+    }
+
+    pub fn start_promotion(&mut self, link: Link, topics: &str, is_forced: bool) {
+        let host = link.command_host();
+        note(format_args!(
+            "program {host} promotes {topics}, by force: {is_forced}, {:?} at a loss",
             self.on_loss()
-        );
+        ));
         let promotion = Promotion {
             topics: Patterns::new("topics", topics).unwrap(),
             is_forced,
             patience: SECOND * 15,
         };
-        self.command(link, &what, async move |mirror| mirror.promote(&promotion).await)
+        self.launch(link, host, async move |mirror| mirror.promote(&promotion).await);
     }
 
     fn needs_force(&self, link: Link, output: &Output) -> bool {

@@ -9,8 +9,8 @@ use super::super::workloads::producers::COMPACTED;
 use super::faults::Fault;
 use super::sites::{Link, Sites};
 use crate::isolation::{note, now_ms};
+use kavka_copying::selection::Patterns;
 use kavka_log::FetchIsolation;
-use kavka_mirror::Patterns;
 use kavka_protocol::ApiKey;
 use kavka_protocol::messages::{FetchRequest, FetchResponse};
 

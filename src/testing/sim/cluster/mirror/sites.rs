@@ -27,11 +27,14 @@ use super::ledger::Outline;
 use crate::isolation::{note, now_ms, set_position};
 use kavka_cluster_client::Properties;
 use kavka_cluster_client::mirror_state::Phase;
+use kavka_concepts::TopicPartition;
 use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka_copying::completeness::OnLoss;
+use kavka_copying::{CopyError, CopyResult, Print};
 use kavka_io::clock::Clock;
 use kavka_io::sim_network::{HostId, SimHost, SimNetwork};
-use kavka_log::{TopicPartition, UnifiedLog};
-use kavka_mirror::{Mirror, MirrorError, MirrorResult, OnLoss, Print, Settings};
+use kavka_log::UnifiedLog;
+use kavka_mirror::{Mirror, Settings};
 
 /// What the mirror takes for a second.
 pub const SECOND: Duration = Duration::from_millis(80);
@@ -89,7 +92,7 @@ pub struct Output {
     pub lines: String,
     /// What it has printed to stderr.
     pub remarks: String,
-    pub result: Option<MirrorResult>,
+    pub result: Option<CopyResult>,
 }
 
 impl Output {
@@ -133,6 +136,7 @@ pub struct Sites {
     /// True while the operator gives the commands `--accept-loss`.
     pub accepts_loss: bool,
     pub copies_acls: bool,
+    pub excluded_topic: Option<&'static str>,
     /// True once the operator gives the commands `--accept-gaps`.
     pub accepts_gaps: bool,
     /// Each of these gets a new copier when it has none.
@@ -147,7 +151,7 @@ fn random_setup(site: SiteId) -> Setup {
     pick(&[one_node, two_brokers])(site)
 }
 
-fn one_node(site: SiteId) -> Setup {
+pub fn one_node(site: SiteId) -> Setup {
     setup_with(site, 1, 1)
 }
 
@@ -366,6 +370,9 @@ impl Sites {
         if !self.copies_acls {
             properties.set("acls", "none");
         }
+        if let Some(topic) = self.excluded_topic {
+            properties.set("topics.exclude", topic);
+        }
         properties.set("replication.factor", destination.replicas);
         properties.set("topic.config.internal.segment.bytes", SEGMENT_BYTES);
         properties.set(
@@ -387,7 +394,12 @@ impl Sites {
         }
     }
 
-    fn launch(&mut self, link: Link, host: HostId, run: impl AsyncFnOnce(&Mirror) -> MirrorResult + 'static) {
+    pub fn launch(
+        &mut self,
+        link: Link,
+        host: HostId,
+        run: impl AsyncFnOnce(&Mirror) -> CopyResult + 'static,
+    ) {
         let settings = self.settings(link);
         self.start_program(host, async move |clock, [print, print_remark]| {
             run(&Mirror::new(settings, clock, print, print_remark)).await
@@ -397,7 +409,7 @@ impl Sites {
     pub fn start_program(
         &mut self,
         host: HostId,
-        run: impl AsyncFnOnce(Arc<dyn Clock>, [Print; 2]) -> MirrorResult + 'static,
+        run: impl AsyncFnOnce(Arc<dyn Clock>, [Print; 2]) -> CopyResult + 'static,
     ) {
         let (process, output) = (
             Process::new(host, &self.network),
@@ -444,7 +456,7 @@ impl Sites {
         &mut self,
         link: Link,
         what: &str,
-        run: impl AsyncFnOnce(&Mirror) -> MirrorResult + 'static,
+        run: impl AsyncFnOnce(&Mirror) -> CopyResult + 'static,
     ) -> Output {
         let host = link.command_host();
         note(format_args!("program {host} runs {what}"));
@@ -482,7 +494,7 @@ impl Sites {
         for link in self.links.clone() {
             for host in link.copier_hosts() {
                 if self.has_ended(host)
-                    && let Some(Err(MirrorError::Fatal(reason))) = self.end_program(host).result
+                    && let Some(Err(CopyError::Fatal(reason))) = self.end_program(host).result
                 {
                     assert!(reason.contains("has taken over"), "a copier gives up: {reason}");
                 }

@@ -11,12 +11,12 @@ use super::times::{PREFIX, Spans, Time};
 use crate::cluster::setup::pick;
 use crate::cluster::workloads::transactions::INPUT;
 use crate::isolation::{note, now_ms};
+use kavka_backup::{Backup, Restoration, RestoredAcls};
+use kavka_buckets::StoreError;
 use kavka_cluster_client::Cluster;
+use kavka_copying::completeness::OnLoss;
+use kavka_copying::{CopyError, CopyResult};
 use kavka_io::sim_network::HostId;
-use kavka_mirror::backup::Backup;
-use kavka_mirror::restore::{Restoration, RestoredAcls};
-use kavka_mirror::{MirrorError, MirrorResult, OnLoss};
-use kavka_remote::store::StoreError;
 
 pub const LOST_END: &str = "has lost the restored offsets";
 
@@ -29,6 +29,7 @@ pub struct Wish {
     pub names: BTreeMap<String, String>,
     /// The topic and the offsets of a damaged object that is to be skipped.
     pub skipped: Option<(String, Spans)>,
+    pub has_groups: bool,
 }
 
 impl Wish {
@@ -40,6 +41,7 @@ impl Wish {
             site,
             names,
             skipped: None,
+            has_groups: true,
         }
     }
 }
@@ -54,7 +56,7 @@ impl Sites {
     fn run_on_backup(
         &mut self,
         site: SiteId,
-        run: impl AsyncFnOnce(&Backup, Cluster) -> MirrorResult + 'static,
+        run: impl AsyncFnOnce(&Backup, Cluster) -> CopyResult + 'static,
     ) -> Output {
         let host = Link { from: 0, to: site }.command_host();
         self.start_on_backup(host, site, run);
@@ -94,7 +96,7 @@ impl Sites {
         judged.truncate(if verifies_all { usize::MAX } else { 1 });
         let has_groups = true;
         match &output.result {
-            None | Some(Err(MirrorError::Store(StoreError::Unavailable(_)))) => {}
+            None | Some(Err(CopyError::Store(StoreError::Unavailable(_)))) => {}
             Some(Ok(())) => self.check_whole_time(
                 judged.iter().find(|it| it.complete_ms.is_some()).unwrap_or(&time),
                 has_groups,
@@ -127,12 +129,13 @@ impl Sites {
         self.end_program(host);
     }
 
-    fn start_restore(&mut self, wish: &Wish) -> HostId {
+    pub fn start_restore(&mut self, wish: &Wish) -> HostId {
         let Wish {
             time,
             site,
             names,
             skipped,
+            has_groups,
         } = wish.clone();
         note(format_args!(
             "time {} is restored at site {site}: {names:?}",
@@ -155,7 +158,7 @@ impl Sites {
                 renames: names.into_iter().filter(|(old, new)| old != new).collect(),
                 replication_factor,
                 configs: [("unclean.leader.election.enable".to_owned(), is_unclean)].into(),
-                has_groups: true,
+                has_groups,
                 // The only DENYs are faults, which shut out the programs of the backup.
                 acls: RestoredAcls::None,
                 applies_retention: false,

@@ -14,10 +14,12 @@ use super::times::{PREFIX, Time};
 use crate::cluster::bucket::Mood;
 use crate::cluster::setup::pick;
 use crate::isolation::{note, now_ms};
+use kavka_backup::{Backup, Recording};
 use kavka_cluster_client::{ClientSettings, Cluster, Properties};
+use kavka_copying::completeness::OnLoss;
+use kavka_copying::selection::Selection;
+use kavka_copying::{CopyError, CopyResult};
 use kavka_io::sim_network::HostId;
-use kavka_mirror::backup::{Backup, Recording};
-use kavka_mirror::{MirrorError, MirrorResult, OnLoss, Selection};
 
 /// A recorder that will be paused for longer than this is taken for dead, and gets a successor.
 const GIVEN_UP_MS: i64 = 300;
@@ -79,7 +81,7 @@ impl Sites {
         &mut self,
         host: HostId,
         site: SiteId,
-        run: impl AsyncFnOnce(&Backup, Cluster) -> MirrorResult + 'static,
+        run: impl AsyncFnOnce(&Backup, Cluster) -> CopyResult + 'static,
     ) {
         let (bucket, mut properties) = (
             Arc::new(self.recorders().store.clone()),
@@ -193,7 +195,7 @@ impl Sites {
             if self.has_ended(host)
                 && let Some(result) = self.end_program(host).result
             {
-                if let Err(MirrorError::Fatal(reason)) = result {
+                if let Err(CopyError::Fatal(reason)) = result {
                     assert!(
                         reason.contains("Another process"),
                         "a recorder gives up: {reason}"
