@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use clap::{Arg, Command, ValueHint, value_parser};
 
 use super::CliError;
-use kavka_config::error::hide_password;
+use kavka_config::hide_password;
 use kavka_shell::{Flags, Manner, Syntax};
 
 pub(super) struct BasicCommand {

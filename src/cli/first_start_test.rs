@@ -162,7 +162,7 @@ fn first_start_that_is_interrupted_at_any_step_is_finished_by_the_next() {
             }
             simulated.heal();
             assert_eq!(start(&disk, &[], launch()), Ok(()), "step {step}");
-            let records = kavka_raft::storage::read_bootstrap_records(&*disk, Path::new("/a"));
+            let records = kavka_raft::files::storage::read_bootstrap_records(&*disk, Path::new("/a"));
             assert!(records.unwrap().is_some(), "step {step}");
         }
     }

@@ -15,9 +15,9 @@ use super::{CliError, scram};
 use kavka_api::cluster::founding::{add_question, answer_in};
 use kavka_client::{Address, Connector, api_versions_request};
 use kavka_cluster_client::{ClientSettings, Cluster, ClusterResult, Route};
+use kavka_concepts::ids::generate_directory_id;
 use kavka_config::KafkaConfig;
 use kavka_io::signals::StopSignals;
-use kavka_log::meta_properties;
 use kavka_protocol::messages::ApiVersionsResponse;
 use kavka_raft::ReplicaKey;
 use kavka_raft::founding::{Founding, QuorumPast};
@@ -41,10 +41,7 @@ pub(super) fn complete(config: &KafkaConfig, options: &mut FormatOptions) -> Res
     add_own_scram_user(config, options)?;
     let would_join = options.initial_controllers == InitialControllers::None;
     if would_join && is_first_controller(config)? {
-        let own = ReplicaKey::new(
-            config.node_id,
-            meta_properties::generate_directory_id(&mut kavka_io::random),
-        );
+        let own = ReplicaKey::new(config.node_id, generate_directory_id(&mut kavka_io::random));
         options.initial_controllers = initial_controllers(config, &options.cluster_id, own)?;
     }
     Ok(())

@@ -14,7 +14,7 @@ use kavka_io::clock::{Clock, SystemClock};
 use kavka_io::disk::Disk;
 use kavka_log::meta_properties::MetaPropertiesEnsemble;
 use kavka_raft::RaftEndpoint;
-use kavka_raft::storage::{
+use kavka_raft::files::storage::{
     BootstrapCheckpoint, BootstrapVoter, metadata_partition_dir, read_bootstrap_records,
     write_bootstrap_checkpoint,
 };

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use super::CliError;
 use super::docker::{DATA_DIR, OFFICIAL_IMAGE_DIRS};
+use kavka_concepts::meta_properties::META_PROPERTIES_NAME;
 use kavka_config::KafkaConfig;
 use kavka_io::disk::Disk;
-use kavka_log::meta_properties::META_PROPERTIES_NAME;
 
 /// Fails if a node is about to format this image's default folder while the official image's has data. Any
 /// other log directory was named by the operator, and the official image has used it too.

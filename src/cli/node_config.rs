@@ -6,10 +6,9 @@ use std::path::Path;
 
 use super::CliError;
 use kavka_collections::stable_sort::CollectByInsert;
-use kavka_config::KafkaConfig;
-use kavka_config::kafka_config::development_properties;
+use kavka_concepts::meta_properties::META_PROPERTIES_NAME;
 use kavka_config::value::split_list;
-use kavka_log::meta_properties::META_PROPERTIES_NAME;
+use kavka_config::{KafkaConfig, development_properties};
 use kavka_telemetry::warn;
 
 pub(super) fn load(file: Option<&Path>, overrides: &[(String, String)]) -> Result<KafkaConfig, CliError> {

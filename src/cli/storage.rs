@@ -8,10 +8,10 @@ use std::sync::Arc;
 use clap::Arg;
 
 use kavka_concepts::ids::random_uuid;
+use kavka_concepts::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
 use kavka_config::KafkaConfig;
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_io::disk::{Disk, SystemDisk};
-use kavka_log::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
 use kavka_tools::cluster::feature_levels::{
     feature_dependencies, parse_feature, parse_release, version_mapping,
 };

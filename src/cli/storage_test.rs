@@ -1,7 +1,7 @@
 use super::*;
 use crate::commands::{self, Entry};
+use kavka_concepts::ids::{parse_directory_id, uuid_text};
 use kavka_io::sim_disk::SimDisk;
-use kavka_log::meta_properties;
 
 fn lines(command: &str, arguments: &[&str]) -> Result<String, String> {
     let mut out = Vec::new();
@@ -56,10 +56,7 @@ fn feature_dependencies_prints_what_kafka_prints() {
 #[test]
 fn random_uuid_prints_one_that_parses() {
     let text = lines("random-uuid", &[]).unwrap();
-    assert!(
-        meta_properties::parse_directory_id(text.trim_end()).is_some(),
-        "{text}"
-    );
+    assert!(parse_directory_id(text.trim_end()).is_some(), "{text}");
 }
 
 #[test]
@@ -311,7 +308,7 @@ fn format_prints_and_writes_what_kafka_does_for_each_role_and_quorum() {
                 let text = String::from_utf8(read(&format!("{log_dir}/meta.properties"))?).unwrap();
                 let mut properties = MetaProperties::parse(&text).unwrap();
                 let id = properties.directory_id.take().unwrap();
-                let is_given = flags.contains(&meta_properties::directory_id_text(id));
+                let is_given = flags.contains(&uuid_text(id));
                 let name = "__cluster_metadata-0/00000000000000000000-0000000000.checkpoint";
                 let checkpoint =
                     read(&format!("{log_dir}/{name}")).map(|bytes| checkpoint_content(&bytes, id));

@@ -2,12 +2,11 @@
 #![no_main]
 
 use bytes::Bytes;
-use kavka::log::CopiedBatches;
-use kavka::protocol::private_tags::{COPIED_BATCHES_TAG, COPY_TAG};
-use kavka::record::Batches;
-use kavka::record::checksum::batch_crc;
-use kavka::record::record_batch::CRC_OFFSET;
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
+use kavka_log::CopiedBatches;
+use kavka_protocol::private_tags::{COPIED_BATCHES_TAG, COPY_TAG};
+use kavka_record::checksum::batch_crc;
+use kavka_record::{Batches, CRC_OFFSET};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {

@@ -1,9 +1,8 @@
 //! A connection's bytes, cut into reads of any size: what comes out as frames is what the sizes say, or one error.
 #![no_main]
 
-use kavka::api::ListenerScope;
-use kavka::api::router::check_frame;
-use kavka::network::frame::FrameBuffer;
+use kavka_api::{ListenerScope, check_frame};
+use kavka_network::frame::FrameBuffer;
 use libfuzzer_sys::fuzz_target;
 
 const MAX: usize = 1 << 20;

@@ -1,8 +1,8 @@
 //! A JAAS line and a JAAS file, and the pattern of a rule that maps names.
 #![no_main]
 
-use kavka::security::java_regex::JavaRegex;
-use kavka::security::sasl::jaas::{parse_file, parse_line};
+use kavka_security::java_regex::JavaRegex;
+use kavka_security::sasl::jaas::{parse_file, parse_line};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|text: &str| {

@@ -1,7 +1,7 @@
 //! Any bytes as a PEM, JKS or PKCS12 store give an error, or entries that each have a certificate.
 #![no_main]
 
-use kavka::security::tls::store::{StoreAccess, parse};
+use kavka_security::tls::store::{StoreAccess, parse};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {

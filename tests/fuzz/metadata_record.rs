@@ -2,7 +2,7 @@
 #![no_main]
 
 use bytes::{Bytes, BytesMut};
-use kavka::protocol::records::metadata::MetadataRecord;
+use kavka_protocol::records::metadata::MetadataRecord;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {

@@ -1,9 +1,9 @@
 //! The first message of OAUTHBEARER, a JWT and a JWKS: nothing panics, and a parsed token can be sent again.
 #![no_main]
 
-use kavka::security::sasl::oauthbearer::jwks::Jwks;
-use kavka::security::sasl::oauthbearer::jwt::{self, Jwt};
-use kavka::security::sasl::oauthbearer::message::{self, FirstMessage};
+use kavka_security::sasl::oauthbearer::jwks::Jwks;
+use kavka_security::sasl::oauthbearer::jwt::{self, Jwt};
+use kavka_security::sasl::oauthbearer::message::{self, FirstMessage};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {

@@ -2,7 +2,7 @@
 #![no_main]
 
 use bytes::Bytes;
-use kavka::record::{Batches, crc_is_valid, records_of};
+use kavka_record::{Batches, crc_is_valid, records_of};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {

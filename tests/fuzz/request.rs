@@ -2,8 +2,7 @@
 #![no_main]
 
 use bytes::Bytes;
-use kavka::api::ListenerScope;
-use kavka::api::router::check_frame;
+use kavka_api::{ListenerScope, check_frame};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {

@@ -4,12 +4,12 @@
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use kavka::client::encode_request;
-use kavka::config::{KafkaConfig, ListenerSettings};
-use kavka::network::login::authenticator::{LoginStep, SaslAuthenticator};
-use kavka::protocol::messages::SaslHandshakeRequest;
-use kavka::security::sasl::SaslServer;
-use kavka::security::sasl::scram::{CredentialStore, ScramCredential, ScramIdentity, ScramMechanism};
+use kavka_client::encode_request;
+use kavka_config::{KafkaConfig, ListenerSettings};
+use kavka_network::login::authenticator::{LoginStep, SaslAuthenticator};
+use kavka_protocol::messages::SaslHandshakeRequest;
+use kavka_security::sasl::SaslServer;
+use kavka_security::sasl::scram::{CredentialStore, ScramCredential, ScramIdentity, ScramMechanism};
 use libfuzzer_sys::fuzz_target;
 
 struct EveryUser;

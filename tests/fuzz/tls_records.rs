@@ -1,7 +1,7 @@
 //! Records of any type and content, followed by any bytes, give the same data however they are cut into reads.
 #![no_main]
 
-use kavka::security::tls::record::{Cipher, RECORD_BYTES_MAX, RecordKey, RecordReader};
+use kavka_security::tls::record::{Cipher, RECORD_BYTES_MAX, RecordKey, RecordReader};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {

@@ -4,10 +4,12 @@
 //! clients/   the table of applications, for `kavka clients`
 //! trail/     the audit trail: log lines, a file of OCSF events, and the recent changes for `kavka changes`
 //! bounds     how long a name may be, and what is forgotten first
+//! node_view  what the console and the schema registry may read from their node, or add to its trail
 //! ```
 //!
-//! Clients choose most of what is kept here, so all of it is bounded. Nothing here knows requests or ACLs.
+//! Clients choose most of what is kept here, so all of it is bounded. Nothing here knows requests.
 
 pub mod bounds;
 pub mod clients;
+pub mod node_view;
 pub mod trail;

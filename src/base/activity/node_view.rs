@@ -4,8 +4,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::activity::changes::Change;
-use kavka_config::Endpoint;
+use kavka_concepts::activity::changes::Change;
+use kavka_config::listeners::Endpoint;
 use kavka_metrics::Distribution;
 use kavka_security::acl::{AccessControlEntry, AclFilter, AclOperation, ClientIdentity, ResourceType};
 use kavka_security::sasl::scram::ScramCredential;

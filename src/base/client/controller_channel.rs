@@ -167,7 +167,6 @@ impl ControllerChannel {
     }
 
     /// False if the next request has to connect first.
-    #[doc(hidden)]
     pub fn has_idle_connection(&self) -> bool {
         !self.connections.idle.lock().is_empty()
     }

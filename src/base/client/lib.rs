@@ -32,20 +32,14 @@ mod traffic;
 
 pub use address::Address;
 pub use backoff::Backoff;
-#[doc(hidden)]
 pub use codec::api_versions_request;
 pub use codec::{decode_response, encode_request};
 pub use controller_channel::{ControllerChannel, ControllerNode, LocalController, LocalResponse};
 pub use error::ClientError;
-#[doc(hidden)]
-pub use error::{LoginFailure, PeerError};
+pub use error::{LoginFailure, OtherProtocol};
 pub use missing_permission::{MISSING_PERMISSION_ADVICE, warn_if_denied};
-#[doc(hidden)]
 pub use names::look_up_ahead;
 pub use peer::{Connector, Peer};
-#[doc(hidden)]
 pub use pipeline::{InFlight, Pipeline};
-#[doc(hidden)]
 pub use probe::Probe;
-#[doc(hidden)]
 pub use traffic::Traffic;

@@ -29,7 +29,6 @@ pub enum Probe {
 
 impl Connector {
     /// A name with several addresses refuses only if all of them do.
-    #[doc(hidden)]
     pub async fn probe(&self, address: &Address) -> Probe {
         #[cfg(any(test, feature = "testing"))]
         if let Some(host) = kavka_io::sim_network::SimHost::current() {

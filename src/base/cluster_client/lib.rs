@@ -49,4 +49,4 @@ pub(crate) use metadata::broker_ids;
 pub use metadata::{Metadata, Node, Partition, Topic, text, topic_name};
 pub use pipelining::{CALLS_AT_ONCE, overlapped};
 pub(crate) use retry::Retry;
-pub use settings::{ClientSettings, Properties};
+pub use settings::{ClientSettings, Properties, REGISTRY_LOGIN, REGISTRY_TOKEN};

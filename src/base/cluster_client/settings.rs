@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use super::DelayReporter;
 use kavka_client::{Address, Connector};
-use kavka_config::listeners::parse_host_port;
-use kavka_config::{ConfigError, KafkaConfig, ListenerSettings, SecurityProtocol};
+use kavka_config::listeners::{SecurityProtocol, parse_host_port};
+use kavka_config::{ConfigError, KafkaConfig, ListenerSettings};
 use kavka_security::sasl::oauthbearer::serves_strimzi_class;
 use kavka_security::sasl::{SaslClient, is_msk_login};
 use kavka_security::tls::TlsClient;
@@ -35,6 +35,10 @@ const SASL_CLASS_KEYS: [(&str, Option<&str>); 3] = [
     ("sasl.login.class", Some(SECURITY_PACKAGE)),
 ];
 const SECURITY_PACKAGE: &str = "org.apache.kafka.common.security.";
+
+/// The keys with which a client proves to a schema registry who it is.
+pub const REGISTRY_LOGIN: &str = "basic.auth.user.info";
+pub const REGISTRY_TOKEN: &str = "bearer.auth.token";
 
 /// A client's settings by the names that Kafka's Java clients use.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -1,7 +1,6 @@
 //! The names and rules that both nodes and tools need, such as partitions, ids, features and quotas.
 //!
-//! They are here because the tools may not import the inside of a node. Most of them are also re-exported by
-//! the layer that uses them most, and programs that use this crate import them from there.
+//! They are here because the tools may not import the inside of a node.
 //!
 //! A *refusal* is an error that a client gets, a throttle, or a failed connection or login. In a *rehearsal*
 //! a running node tries whether it could start again.
@@ -24,7 +23,6 @@ pub mod in_flight;
 pub mod meta_properties;
 pub mod metadata_version;
 pub mod node_report;
-pub mod node_view;
 pub mod placement;
 mod random;
 pub mod refusals;
@@ -33,11 +31,9 @@ pub mod subscription_regex;
 pub mod topic_name;
 mod topic_partition;
 pub mod trouble_list;
-pub mod web_port;
 
 pub use config_resource::{ConfigResource, ConfigResourceType};
 pub use delegation_token::DelegationToken;
 pub use health_question::HealthQuestion;
-pub use metadata_version::MetadataVersion;
 pub use random::ControllerRandom;
 pub use topic_partition::TopicPartition;

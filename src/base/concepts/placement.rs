@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use super::ControllerRandom;
+use super::ControllerRandom;
 
 /// A broker that may carry new replicas: registered, not shutting down, not all directories cordoned.
 #[derive(Debug, Clone, PartialEq, Eq)]

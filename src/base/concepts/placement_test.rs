@@ -1,7 +1,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{ControllerRandom, UsableBroker, place};
+use super::{UsableBroker, place};
+use crate::ControllerRandom;
 
 struct Zero;
 impl ControllerRandom for Zero {

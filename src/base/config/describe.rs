@@ -119,7 +119,6 @@ pub fn topic_configs(
 
 /// Describes the wanted keys. It also describes all that the topic sets, so that a value which cannot be used
 /// fails the call whichever keys are wanted.
-#[doc(hidden)]
 pub fn some_topic_configs(
     config: &KafkaConfig,
     overrides: &BTreeMap<String, String>,
@@ -229,7 +228,6 @@ fn described_key(name: &str) -> Option<&'static ConfigKey> {
 }
 
 /// True if the value of this key of a node is never described. An unknown key may hold a secret.
-#[doc(hidden)]
 pub fn is_sensitive(name: &str) -> bool {
     type_of(name).is_none_or(|config_type| config_type == ConfigType::Password)
 }

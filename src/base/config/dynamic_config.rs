@@ -20,7 +20,6 @@ use super::{
 };
 
 /// This key of the file names the stored configs that the node leaves out.
-#[doc(hidden)]
 pub const IGNORED_CONFIGS: &str = "kavka.stored.configs.ignored";
 
 /// The values of `for_one_broker`.
@@ -83,13 +82,11 @@ fn is_per_broker(name: &str) -> bool {
 }
 
 /// True for a key that a running broker changes only if it has a listener's prefix.
-#[doc(hidden)]
 pub fn needs_listener_prefix(name: &str) -> bool {
     DYNAMIC_SECURITY_CONFIGS.contains(&name)
 }
 
 /// If `name` has a listener's prefix and a running broker can change it, this is the key without the prefix.
-#[doc(hidden)]
 pub fn changeable_for_listener(name: &str) -> Option<&str> {
     support::without_listener_prefix(name).filter(|base| {
         let is_of_a_listener = base.starts_with("ssl.")
@@ -432,7 +429,6 @@ pub fn effective(
     Effective { config, left_out }
 }
 
-#[doc(hidden)]
 pub fn ignored_configs(config: &KafkaConfig) -> Vec<String> {
     config.get(IGNORED_CONFIGS).unwrap_or_default()
 }

@@ -45,7 +45,6 @@ pub enum ConfigError {
 }
 
 impl ConfigError {
-    #[doc(hidden)]
     pub fn invalid(key: &str, value: impl ToString, expected: impl ToString) -> Self {
         Self::InvalidValue {
             key: key.to_owned(),
@@ -55,7 +54,6 @@ impl ConfigError {
     }
 
     /// What is wrong, without the value, which may be a secret.
-    #[doc(hidden)]
     pub fn without_value(&self) -> String {
         match self {
             Self::InvalidValue { expected, .. } => expected.clone(),
@@ -64,7 +62,6 @@ impl ConfigError {
         }
     }
 
-    #[doc(hidden)]
     pub fn rule(message: impl Into<String>) -> Self {
         Self::Rule {
             message: message.into(),

@@ -227,7 +227,6 @@ fn check_session_exceeds_heartbeat(
 
 /// Returns the name of the built-in assignor that an entry of `group.consumer.assignors` stands for. As in
 /// Kafka, the entry may be that name or the assignor's class.
-#[doc(hidden)]
 pub fn built_in_assignor(entry: &str) -> Option<&'static str> {
     match entry {
         "range" | "org.apache.kafka.coordinator.group.assignor.RangeAssignor" => Some("range"),

@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 
 use super::dynamic_config::{CLUSTER_LEVEL_LISTENER_CONFIGS, DYNAMIC_SECURITY_CONFIGS};
-use super::{ConfigError, Endpoint, KafkaConfig, SecurityProtocol, listeners, support, value};
+use super::{ConfigError, KafkaConfig, listeners, support, value};
+use crate::listeners::{Endpoint, SecurityProtocol};
 use kavka_collections::stable_sort::CollectByInsert;
 
 pub const LISTENERS: &str = "listeners";

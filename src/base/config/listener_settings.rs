@@ -52,7 +52,6 @@ impl<'a> ListenerSettings<'a> {
     }
 
     /// The keys that have a value, also unknown ones, except those with the prefix of another listener.
-    #[doc(hidden)]
     pub fn possible_keys(&self) -> impl Iterator<Item = &'a str> {
         let (config, own) = (self.config, self.listener_name);
         let is_of_other = move |key: &str| {

@@ -9,12 +9,10 @@ use std::collections::BTreeMap;
 use super::definition::{ConfigDefinition, ConfigKey, ConfigType};
 use super::{ConfigError, KafkaConfig, authorizer_config, tiering_checks, value};
 
-#[doc(hidden)]
 pub const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 /// It gives the same names as Kafka's own builder. It also attaches the token, which only a Java authorizer
 /// could read.
-#[doc(hidden)]
 pub const STRIMZI_PRINCIPAL_BUILDER: &str = "io.strimzi.kafka.oauth.server.OAuthKafkaPrincipalBuilder";
 
 /// Keys whose values change what kavka does.
@@ -498,18 +496,15 @@ pub(super) fn without_listener_prefix(name: &str) -> Option<&str> {
 }
 
 /// True for the keys that can be set for one listener and for one of its mechanisms.
-#[doc(hidden)]
 pub fn is_sasl_key(name: &str) -> bool {
     name.starts_with("sasl.") || name == "connections.max.reauth.ms"
 }
 
-#[doc(hidden)]
 pub const ZOOKEEPER_REFUSAL: &str = "This configuration is for ZooKeeper: it has zookeeper.connect and \
                                             no process.roles. kavka uses KRaft, as Apache Kafka 4 does.";
 
 /// True if the file is for a broker that uses ZooKeeper. A node with `process.roles` ignores the keys for
 /// ZooKeeper, as in Apache Kafka.
-#[doc(hidden)]
 pub fn is_for_zookeeper(properties: &BTreeMap<String, String>) -> bool {
     let is_set = |key: &str| properties.get(key).is_some_and(|text| !text.trim().is_empty());
     is_set("zookeeper.connect") && !is_set("process.roles")
@@ -533,7 +528,6 @@ pub(super) fn refuse_unsupported(config: &KafkaConfig) -> Result<(), ConfigError
 }
 
 /// Checks the keys of a file or of a dynamic change. Only the node's `file` can allow Java reporters.
-#[doc(hidden)]
 pub fn refuse_unsupported_in(
     properties: &BTreeMap<String, String>,
     file: &BTreeMap<String, String>,
@@ -576,7 +570,6 @@ pub(super) fn refusal_of(name: &str, text: &str) -> Option<&'static RefusedKey> 
 
 /// True if this setting names a Java class that would restrict clients, and that kavka cannot run. The other
 /// refused settings are those of monitoring.
-#[doc(hidden)]
 pub fn is_security_class(name: &str, text: &str) -> bool {
     refusal_of(name, text)
         .is_some_and(|refused| refused.key != DESCRIPTION_PLUGIN && !REPORTER_KEYS.contains(&refused.key))
@@ -584,7 +577,6 @@ pub fn is_security_class(name: &str, text: &str) -> bool {
 
 /// Names the setting, if any, by which the operator lets the node run although this refused key has no
 /// effect.
-#[doc(hidden)]
 pub fn waiver_of(name: &str) -> Option<&'static str> {
     REPORTER_KEYS
         .contains(&base_key(name)?.name)

@@ -47,7 +47,6 @@ pub fn split_list(text: &str) -> Vec<String> {
 
 /// Splits a setting that Kafka takes as one text and splits itself, such as a map. Unlike in a list, empty
 /// entries at the end are dropped.
-#[doc(hidden)]
 pub fn split_text(text: &str) -> Vec<String> {
     let mut entries = split_list(text);
     while entries.last().is_some_and(String::is_empty) {
@@ -234,7 +233,6 @@ fn check_auto_offset_reset(key: &ConfigKey, text: &str) -> Result<(), ConfigErro
 
 /// The seconds of a `java.time.Duration` in the form `PnDTnHnMn.nS`. For example, `P1DT0.5S` gives 86400.5,
 /// and `-PT2M` gives -120.
-#[doc(hidden)]
 pub fn duration_seconds(text: &str) -> Option<f64> {
     let number = "[-+]?[0-9]+";
     let fraction = "(?:[.][0-9]{0,9})?";
@@ -264,7 +262,6 @@ pub fn duration_seconds(text: &str) -> Option<f64> {
 
 /// Like Java's `split`, this drops empty parts at the end. So `a,` has one part and `,` has none, but an
 /// empty text has one empty part.
-#[doc(hidden)]
 pub fn split_at_commas(list: &str) -> impl Iterator<Item = &str> {
     let trimmed = list.trim_end_matches(',');
     let has_only_commas = !list.is_empty() && trimmed.is_empty();

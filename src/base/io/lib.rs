@@ -17,11 +17,11 @@ pub mod escapes;
 pub mod http;
 pub mod lookout;
 pub mod memory;
-#[doc(hidden)]
 pub mod no_wait;
 pub mod platform;
 pub mod seldom;
 pub mod signals;
+#[cfg(any(test, feature = "testing"))]
 pub mod sim_disk;
 #[cfg(any(test, feature = "testing"))]
 pub mod sim_network;

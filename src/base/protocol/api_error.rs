@@ -34,7 +34,6 @@ impl ApiError {
 
     /// The message for the responses in which Kafka leaves out both the code's default text and the details
     /// of an internal error (`ApiError.fromThrowable`).
-    #[doc(hidden)]
     pub fn telling_message(&self) -> Option<&str> {
         let message = self.message.as_deref()?;
         (self.code != ErrorCode::UnknownServerError && message != self.code.message()).then_some(message)

@@ -4,7 +4,6 @@ pub const GROUP_METADATA_TOPIC: &str = "__consumer_offsets";
 pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
 pub const SHARE_GROUP_STATE_TOPIC: &str = "__share_group_state";
 /// As in Kafka, it does not count as internal.
-#[doc(hidden)]
 pub const REMOTE_LOG_METADATA_TOPIC: &str = "__remote_log_metadata";
 pub const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 

@@ -8,11 +8,8 @@ mod error_codes;
 mod failures;
 mod text;
 
-#[doc(hidden)]
 pub use error_codes::visit_error_codes;
-#[doc(hidden)]
 pub use failures::{Failure, Named, visit_failures};
-#[doc(hidden)]
 pub use text::request_text;
 
 use super::java_text;
@@ -121,7 +118,6 @@ impl Layout {
     }
 
     /// Returns an untagged string of the top level, unless it is null or empty.
-    #[doc(hidden)]
     pub fn text_of<'a>(&self, name: &str, version: i16, body: &'a [u8]) -> Option<&'a [u8]> {
         self.fields.iter().find(|field| field.name == name)?;
         let mut walk = self.begin_walk(version, &body[self.position_of(name, version, body)?..], None);

@@ -6,25 +6,20 @@
 //! Bytes from outside must pass [`layout::Layout::check`] first. The crate's decoders reserve whatever an
 //! array length says, so five bytes could ask for gigabytes. The readers of `by_hand` check as they read.
 
-pub mod api_error;
-pub mod api_key;
-#[doc(hidden)]
+mod api_error;
+mod api_key;
 pub mod by_hand;
-pub mod error_code;
+mod error_code;
 pub mod internal_topics;
 pub mod java_text;
 pub mod layout;
 pub mod messages;
-#[doc(hidden)]
 pub mod murmur2;
-#[doc(hidden)]
 pub mod private_tags;
 pub mod records;
 /// The build script's parser. It panics on a bad schema, which would have failed the build already.
-#[doc(hidden)]
 #[path = "codegen/schema.rs"]
 pub mod schema;
-#[doc(hidden)]
 pub mod special_timestamps;
 mod wire;
 
@@ -37,7 +32,6 @@ pub use kafka_protocol::protocol::{
 };
 pub use wire::WireError;
 
-#[doc(hidden)]
 pub static RECORDS_SCHEMA: &str = include_str!("schemas/records.schema");
 
 /// The imports of the generated code.

@@ -26,7 +26,6 @@ pub const COPIED_BATCHES_TAG: i32 = 27_487;
 /// In DescribeCluster: a question of `kavka clients` or `kavka changes`, and its answer.
 pub const ACTIVITY_TAG: i32 = 27_488;
 /// In ApiVersions: the question for the name of the connection's own principal, and that name.
-#[doc(hidden)]
 pub const PRINCIPAL_TAG: i32 = 27_490;
 /// In a Fetch of the metadata log and in its response: what the sender knows of the time.
 pub const CLOCK_TAG: i32 = 27_497;

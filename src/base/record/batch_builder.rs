@@ -6,14 +6,14 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::checksum::batch_crc;
-use crate::compression::compress;
+use crate::compression::{Compression, compress};
 use crate::record_batch::{
     CONTROL_MASK, CRC_OFFSET, DELETE_HORIZON_MASK, TIMESTAMP_TYPE_MASK, TRANSACTIONAL_MASK,
 };
 use crate::varint::{put_varint, put_varlong, size_of_varint, size_of_varlong};
 use crate::{
-    BatchHeader, Compression, LOG_OVERHEAD, NO_PARTITION_LEADER_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID,
-    NO_SEQUENCE, NO_TIMESTAMP, RECORD_BATCH_OVERHEAD, RawRecord, RecordError, TimestampType,
+    BatchHeader, LOG_OVERHEAD, NO_PARTITION_LEADER_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE,
+    NO_TIMESTAMP, RECORD_BATCH_OVERHEAD, RawRecord, RecordError, TimestampType,
 };
 
 /// The key and value of a record header.
@@ -130,7 +130,7 @@ pub fn empty_batch(
         max_timestamp,
         ..options.header()
     };
-    finish(header, BytesMut::zeroed(RECORD_BATCH_OVERHEAD))
+    finish_batch(header, BytesMut::zeroed(RECORD_BATCH_OVERHEAD))
 }
 
 fn offset_delta(options: &BatchOptions, offset: i64) -> Result<i32, RecordError> {
@@ -142,8 +142,7 @@ fn offset_delta(options: &BatchOptions, offset: i64) -> Result<i32, RecordError>
 }
 
 /// Writes the header, with the length and the CRC, into the space that `batch` has for it at its start.
-#[doc(hidden)]
-pub fn finish(mut header: BatchHeader, mut batch: BytesMut) -> Result<Bytes, RecordError> {
+pub fn finish_batch(mut header: BatchHeader, mut batch: BytesMut) -> Result<Bytes, RecordError> {
     let length = i32::try_from(batch.len() - LOG_OVERHEAD);
     header.batch_length = length.map_err(|_| RecordError::InvalidBatch("it would be larger than 2 GiB"))?;
     batch[..RECORD_BATCH_OVERHEAD].copy_from_slice(&header.encode());
@@ -283,7 +282,6 @@ impl BatchBuilder {
     }
 
     /// Space for the header, followed by the encoded records.
-    #[doc(hidden)]
     pub fn bytes(&mut self) -> &mut BytesMut {
         &mut self.batch
     }
@@ -340,7 +338,6 @@ impl BatchBuilder {
     }
 
     /// The header without its length and CRC.
-    #[doc(hidden)]
     pub fn header(&self) -> Result<BatchHeader, RecordError> {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
@@ -366,14 +363,14 @@ impl BatchBuilder {
     pub fn build(self) -> Result<Bytes, RecordError> {
         let header = self.header()?;
         if self.options.compression == Compression::None {
-            return finish(header, self.batch);
+            return finish_batch(header, self.batch);
         }
         let payload = &self.batch[RECORD_BATCH_OVERHEAD..];
         let compressed = compress(self.options.compression, self.options.compression_level, payload)?;
         let mut batch = BytesMut::with_capacity(RECORD_BATCH_OVERHEAD + compressed.len());
         batch.put_bytes(0, RECORD_BATCH_OVERHEAD);
         batch.put_slice(&compressed);
-        finish(header, batch)
+        finish_batch(header, batch)
     }
 }
 

@@ -4,8 +4,9 @@
 
 use bytes::Bytes;
 
+use crate::compression::Compression;
 use crate::reader::DECODED_SIZE_MAX;
-use crate::{BatchBuilder, BatchOptions, Compression, RecordError, records_of_bounded};
+use crate::{BatchBuilder, BatchOptions, RecordError, records_of_bounded};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ControlRecordType {

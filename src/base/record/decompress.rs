@@ -19,13 +19,13 @@ use bytes::BytesMut;
 use lz4_flex::block::DecompressError;
 use zstd::zstd_safe;
 
-use crate::compression::{LZ4_MAGIC, LZ4_UNCOMPRESSED_BLOCK, SNAPPY_MAGIC, lz4_header_checksum};
+use crate::RecordError;
+use crate::compression::{Compression, LZ4_MAGIC, LZ4_UNCOMPRESSED_BLOCK, SNAPPY_MAGIC, lz4_header_checksum};
 use crate::effort::{EffortMeter, HELD_BYTES_MAX};
 use crate::gzip::GzipMember;
 use crate::large_snappy::LargeSnappyBlock;
 use crate::record_batch::read_i32;
 use crate::varint::{read_varint, read_varlong};
-use crate::{Compression, RecordError};
 
 /// Gzip and zstd produce this many bytes at a time.
 const CHUNK_SIZE: usize = 64 * 1024;

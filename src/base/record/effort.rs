@@ -5,8 +5,8 @@
 
 use std::cell::Cell;
 
-use crate::compression::LZ4_DEFAULT_LEVEL;
-use crate::{Compression, RecordError};
+use crate::RecordError;
+use crate::compression::{Compression, LZ4_DEFAULT_LEVEL};
 
 /// Brief work takes a few milliseconds at most.
 pub const BRIEF_WORK_MAX: u64 = 16 << 20;

@@ -1,6 +1,6 @@
 //! The ways in which bytes can fail to be a record batch or a record.
 
-use crate::Compression;
+use crate::compression::Compression;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {

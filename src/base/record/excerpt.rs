@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::batch_builder::finish;
+use crate::batch_builder::finish_batch;
 use crate::decompress::InflatedReader;
 use crate::effort::{Allowance, EffortMeter};
 use crate::record::parse_record;
@@ -76,7 +76,7 @@ impl InflatedBatch {
             Some(place) => place.position as usize,
             None => self.records.len(),
         };
-        // `finish` writes the header over these zeros, with the new length and checksum.
+        // `finish_batch` writes the header over these zeros, with the new length and checksum.
         let (mut batch, mut count) = (BytesMut::zeroed(RECORD_BATCH_OVERHEAD), 0);
         for range in offsets {
             let (first, end) = (index_of(range.start), index_of(range.end));
@@ -95,7 +95,7 @@ impl InflatedBatch {
             records_count: i32::try_from(count).ok()?,
             ..self.header
         };
-        finish(header, batch).ok()
+        finish_batch(header, batch).ok()
     }
 }
 
@@ -121,7 +121,8 @@ fn inflate_at_most(
 #[cfg(test)]
 mod excerpt_test {
     use super::*;
-    use crate::{BatchBuilder, BatchOptions, Compression, Record, records_of};
+    use crate::compression::Compression;
+    use crate::{BatchBuilder, BatchOptions, Record, records_of};
 
     /// The offsets are 100, 102, 104 and so on.
     fn batch(compression: Compression) -> Bytes {

@@ -5,12 +5,12 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Value, json};
 
+use crate::compression::Compression;
 use crate::control_record::{ControlRecordType, EndTransactionMarker};
 use crate::record_batch::RECORD_BATCH_OVERHEAD;
 use crate::test_support::{FOLDERS, GoldenPartition, partitions};
 use crate::{
-    BatchBuilder, BatchHeader, BatchOptions, Batches, Compression, Record, RecordError, crc_is_valid, legacy,
-    records_of,
+    BatchBuilder, BatchHeader, BatchOptions, Batches, Record, RecordError, crc_is_valid, legacy, records_of,
 };
 
 fn base64(bytes: Option<&Bytes>) -> Value {

@@ -10,13 +10,14 @@
 
 use bytes::{Bytes, BytesMut};
 
+use crate::compression::Compression;
 use crate::decompress::InflatedReader;
 use crate::effort::EffortMeter;
 use crate::reader::{Fields, RecordReader, StreamedRecord};
 use crate::record_batch::{read_i32, read_i64};
 use crate::{
-    BatchHeader, Compression, LOG_OVERHEAD, MAGIC_OFFSET, NO_PARTITION_LEADER_EPOCH, NO_PRODUCER_EPOCH,
-    NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP, RawRecord, Record, RecordError, TimestampType,
+    BatchHeader, LOG_OVERHEAD, MAGIC_OFFSET, NO_PARTITION_LEADER_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID,
+    NO_SEQUENCE, NO_TIMESTAMP, RawRecord, Record, RecordError, TimestampType,
 };
 
 const SIZE_OFFSET: usize = 8;

@@ -10,44 +10,38 @@
 //! To *inflate* is to decompress, and a *chunk* is as much as is inflated at once. An *allowance* is the work
 //! and the memory that an attempt may take.
 
-pub mod batch_builder;
-#[doc(hidden)]
+mod batch_builder;
 pub mod checksum;
 pub mod compression;
 pub mod control_record;
-#[doc(hidden)]
 pub mod decompress;
-#[doc(hidden)]
 pub mod effort;
-pub mod error;
-#[doc(hidden)]
+mod error;
 pub mod excerpt;
-#[cfg(any(test, feature = "testing"))]
-pub mod test_support;
-pub mod inflate {
-    //! Decompresses the records of a batch in bounded memory.
-    pub use super::decompress::*;
-}
 mod gzip;
 mod large_snappy;
 pub mod legacy;
 mod lz4_high;
-#[doc(hidden)]
 pub mod reader;
 #[allow(clippy::module_inception)] // Kafka's name for it.
-pub mod record;
-pub mod record_batch;
+mod record;
+mod record_batch;
+#[cfg(any(test, feature = "testing"))]
+pub mod test_support;
 pub mod varint;
-#[doc(hidden)]
 pub mod writer;
 
-pub use batch_builder::{BatchBuilder, BatchOptions, HeaderRef, empty_batch};
-pub use compression::Compression;
+pub use batch_builder::{BatchBuilder, BatchOptions, HeaderRef, empty_batch, finish_batch};
 pub use error::{InvalidRecord, RecordError};
-pub use record::{Header, RawRecord, Record, Records, records_of, records_of_bounded};
+pub use record::{
+    Header, RawRecord, Record, RecordShape, Records, parse_record, record_timestamp, records_of,
+    records_of_bounded, walk_inflated, walk_payload,
+};
 pub use record_batch::{
-    BatchHeader, Batches, LOG_OVERHEAD, MAGIC_OFFSET, NO_PARTITION_LEADER_EPOCH, NO_PRODUCER_EPOCH,
-    NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP, RECORD_BATCH_OVERHEAD, TimestampType, crc_is_valid,
+    ATTRIBUTES_OFFSET, BASE_TIMESTAMP_OFFSET, BatchHeader, Batches, COMPRESSION_CODEC_MASK, CONTROL_MASK,
+    CRC_OFFSET, DELETE_HORIZON_MASK, LENGTH_OFFSET, LOG_OVERHEAD, MAGIC_OFFSET, MAX_TIMESTAMP_OFFSET,
+    NO_PARTITION_LEADER_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP,
+    RECORD_BATCH_OVERHEAD, TIMESTAMP_TYPE_MASK, TRANSACTIONAL_MASK, TimestampType, check_crc, crc_is_valid,
     decrement_sequence, increment_sequence,
 };
 

@@ -7,13 +7,14 @@
 
 use bytes::{Bytes, BytesMut};
 
+use crate::compression::Compression;
 use crate::decompress::InflatedReader;
 use crate::effort::EffortMeter;
 use crate::legacy::Messages;
 use crate::record::{RecordShape, parse_body, read_size, record_timestamp};
 use crate::record_batch::first_batch;
 use crate::varint::{read_varint, read_varlong};
-use crate::{BatchHeader, Compression, InvalidRecord, RECORD_BATCH_OVERHEAD, RawRecord, Record, RecordError};
+use crate::{BatchHeader, InvalidRecord, RECORD_BATCH_OVERHEAD, RawRecord, Record, RecordError};
 
 /// A record up to this size is gathered if it spans several chunks.
 const GATHERED_SIZE_MAX: usize = 256 * 1024;

@@ -254,7 +254,6 @@ fn to_record(header: &BatchHeader, raw: &RawRecord<'_>, owner: &Bytes) -> Record
 }
 
 #[inline]
-#[doc(hidden)]
 pub fn record_timestamp(header: &BatchHeader, timestamp_delta: i64) -> i64 {
     match header.timestamp_type() {
         TimestampType::LogAppendTime => header.max_timestamp,
@@ -285,7 +284,6 @@ impl Iterator for Records {
 
 /// The fields of a record that the validator needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct RecordShape {
     pub timestamp_delta: i64,
     pub offset_delta: i32,
@@ -308,7 +306,6 @@ impl RecordShape {
 }
 
 /// Visits the records of an uncompressed payload. It checks each in full, and that they fill the payload.
-#[doc(hidden)]
 pub fn walk_payload<'a>(
     payload: &'a [u8],
     count: i32,
@@ -329,7 +326,6 @@ pub fn walk_payload<'a>(
 
 /// Visits the records of a compressed payload, skipping keys and values. Like Kafka's skipping reader, it
 /// does not compare a record's declared size with its fields.
-#[doc(hidden)]
 pub fn walk_inflated(
     mut reader: InflatedReader<'_>,
     count: i32,

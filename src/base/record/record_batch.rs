@@ -15,7 +15,8 @@ use std::fmt;
 use bytes::Bytes;
 
 use crate::checksum::batch_crc;
-use crate::{Compression, RecordError, legacy};
+use crate::compression::Compression;
+use crate::{RecordError, legacy};
 
 /// The size of the base offset and the batch length, which the length itself does not count.
 pub const LOG_OVERHEAD: usize = 12;
@@ -29,7 +30,6 @@ pub const NO_SEQUENCE: i32 = -1;
 pub const NO_PARTITION_LEADER_EPOCH: i32 = -1;
 
 // The positions of the header's fields.
-#[doc(hidden)]
 pub const LENGTH_OFFSET: usize = 8;
 const PARTITION_LEADER_EPOCH_OFFSET: usize = 12;
 pub const MAGIC_OFFSET: usize = 16;

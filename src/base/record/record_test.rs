@@ -1,8 +1,9 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::compression::Compression;
 use crate::varint::{put_varint, put_varlong, size_of_varint, size_of_varlong};
-use crate::{BatchBuilder, BatchOptions, Compression};
+use crate::{BatchBuilder, BatchOptions};
 
 fn bytes(values: &[u8]) -> Bytes {
     Bytes::copy_from_slice(values)

@@ -132,7 +132,7 @@ impl BatchWriter {
                 let header = self.builder.header()?;
                 deflater.write(&self.builder.bytes()[RECORD_BATCH_OVERHEAD..])?;
                 let compressed = Bytes::from(deflater.finish()?);
-                batch_builder::finish(header, compressed.into())?
+                batch_builder::finish_batch(header, compressed.into())?
             }
             Output::Abandoned(outcome) => return outcome,
         };

@@ -1,7 +1,6 @@
 //! SECURITY: who a client is, what it may do, and how the bytes between two sockets are encrypted.
 
 pub mod acl;
-#[doc(hidden)]
 pub mod aws;
 pub mod https_client;
 pub mod java_regex;
@@ -12,6 +11,7 @@ pub mod sasl;
 mod signing_key;
 mod socket;
 pub mod tls;
+pub mod web_port;
 
 pub use principal::Principal;
 pub use socket::Socket;

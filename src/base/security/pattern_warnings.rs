@@ -9,7 +9,6 @@ use kavka_config::{ConfigError, KafkaConfig, value};
 
 /// kavka would run Java's possessive `\w++` as a greedy `\w+`. That may match more names, and so give a
 /// stranger the principal of somebody else.
-#[doc(hidden)]
 pub fn refuse_possessive(config: &KafkaConfig) -> Result<(), ConfigError> {
     match of(config).iter().find(|it| it.contains(java_pattern::POSSESSIVE)) {
         Some(fault) => Err(ConfigError::rule(format!(

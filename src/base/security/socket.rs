@@ -6,7 +6,8 @@ use bytes::{Buf, BufMut, BytesMut};
 use tokio::io::{AsyncWriteExt, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
-use super::tls::{RecordWriter, TlsSession};
+use super::tls::RecordWriter;
+use crate::tls::session::TlsSession;
 use kavka_io::platform;
 
 #[derive(Debug)]

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kavka_config::{ConfigError, Endpoint, KafkaConfig, ListenerSettings};
-use kavka_security::tls::TlsClient;
+use crate::tls::TlsClient;
+use kavka_config::listeners::Endpoint;
+use kavka_config::{ConfigError, KafkaConfig, ListenerSettings};
 
 /// The mechanisms that take a name and a password, the best first.
 pub const PASSWORD_MECHANISMS: [&str; 3] = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];

@@ -31,7 +31,6 @@ const PAUSE_MAX_MS: i64 = 330_000;
 
 const IGNORED: u64 = u64::MAX;
 /// This stands for the module in a complaint about a setting. Such a complaint sets off no alert.
-#[doc(hidden)]
 pub const SETTINGS: &str = "settings";
 
 static LINES: Mutex<Lines> = Mutex::new(Lines::EMPTY);
@@ -83,7 +82,6 @@ impl Cause {
     }
 
     /// Logs that a setting does not do what it says. `kavka status` shows that until the result is dropped.
-    #[doc(hidden)]
     pub fn of_setting(log: impl FnOnce()) -> Self {
         let cause = Self::new();
         cause.log(log);

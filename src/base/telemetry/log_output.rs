@@ -73,7 +73,6 @@ impl Write for LogOutput {
 }
 
 /// False if a line would now be dropped, or if the last write has failed.
-#[doc(hidden)]
 pub fn takes_lines() -> bool {
     let queue = QUEUE.lock();
     queue.bytes.len() < QUEUED_BYTES_MAX && !queue.has_write_failed

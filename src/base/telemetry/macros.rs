@@ -17,13 +17,11 @@ const fn parent_of(module: &str) -> &'static [u8] {
     }
 }
 
-#[doc(hidden)]
 pub const fn library_path_length(module: &str) -> usize {
     parent_of(module).len() + module.len() - "kavka_".len()
 }
 
 /// Turns `kavka_raft::types` into `kavka::raft::types`.
-#[doc(hidden)]
 pub const fn library_path<const LENGTH: usize>(module: &str) -> [u8; LENGTH] {
     let (_, rest) = module.as_bytes().split_at("kavka_".len());
     let mut path = [0; LENGTH];
@@ -33,7 +31,6 @@ pub const fn library_path<const LENGTH: usize>(module: &str) -> [u8; LENGTH] {
     path
 }
 
-#[doc(hidden)]
 #[macro_export]
 macro_rules! target {
     () => {{

@@ -9,9 +9,10 @@ use std::path::{Path, PathBuf};
 use rustix::fs::Access;
 
 use super::report::{Report, Subject, some_of};
+use kavka_concepts::meta_properties::META_PROPERTIES_NAME;
 use kavka_config::KafkaConfig;
 use kavka_io::disk::{Disk, SystemDisk};
-use kavka_log::meta_properties::{META_PROPERTIES_NAME, MetaPropertiesEnsemble};
+use kavka_log::meta_properties::MetaPropertiesEnsemble;
 use kavka_log::{Folder, FolderKind};
 
 /// Every message format has its magic byte at this position of a batch.

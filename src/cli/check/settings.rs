@@ -9,12 +9,12 @@ use crate::strimzi::plug_ins;
 use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
 use kavka_config::describe::ConfigSource;
 use kavka_config::group_config::built_in_assignor;
+use kavka_config::support::RACK_AWARE_SELECTOR;
 use kavka_config::warnings::safeguards;
 use kavka_config::{KafkaConfig, dynamic_config, providers, support, value};
 use kavka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsSynonym,
 };
-use kavka_replica::RACK_AWARE_SELECTOR;
 use kavka_security::sasl::oauthbearer::STRIMZI_VALIDATOR;
 
 const DELETE_DYNAMIC: &str =

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use super::report::{Report, Subject, some_of};
+use kavka_concepts::metadata_version::{GROUP_VERSION, MetadataVersion};
 use kavka_config::{KafkaConfig, authorizer_config};
-use kavka_metadata::metadata_version::{GROUP_VERSION, MetadataVersion};
 use kavka_protocol::messages::list_groups_response::ListedGroup;
 use kavka_server::cluster_checks::unserved_features;
 

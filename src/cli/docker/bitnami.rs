@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use super::description::{Container, Description, Source};
 use super::{Settings, WRITTEN_MARK, bitnami_logins, bitnami_tls, official};
 use crate::CliError;
-use kavka_config::kafka_config::development_properties;
+use kavka_config::listeners::SecurityProtocol;
 use kavka_config::value::split_list;
-use kavka_config::{SecurityProtocol, support};
+use kavka_config::{development_properties, support};
 
 pub(super) const PREFIX: &str = "KAFKA_CFG_";
 const CONFIG_DIR: &str = "/opt/bitnami/kafka/config";

@@ -11,8 +11,9 @@ use super::description::{Container, Description, Source};
 use super::files::Files;
 use crate::CliError;
 use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::meta_properties::META_PROPERTIES_NAME;
 use kavka_config::value::split_list;
-use kavka_log::meta_properties::{CLUSTER_METADATA_DIR_NAME, META_PROPERTIES_NAME};
+use kavka_log::meta_properties::CLUSTER_METADATA_DIR_NAME;
 use kavka_raft::QUORUM_STATE_FILE_NAME;
 
 /// The default of this image and of cp-kafka. Both declare a volume here.

@@ -6,10 +6,9 @@
 use super::description::Container;
 use super::{Settings, data_folder};
 use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
-use kavka_config::kafka_config::development_properties;
-use kavka_config::listeners::{Endpoint, parse_endpoints, parse_security_protocol_map};
+use kavka_config::listeners::{Endpoint, SecurityProtocol, parse_endpoints, parse_security_protocol_map};
 use kavka_config::value::{split_list, split_text};
-use kavka_config::{SecurityProtocol, support};
+use kavka_config::{development_properties, support};
 
 const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 const DEFAULT_PROTOCOL_MAP: &str =

@@ -8,7 +8,7 @@ use std::path::Path;
 use super::Settings;
 use super::description::{Container, Description, Source};
 use crate::CliError;
-use kavka_config::kafka_config::development_properties;
+use kavka_config::development_properties;
 
 /// The official image uses this id when CLUSTER_ID is not set.
 const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";

@@ -9,7 +9,7 @@ use super::description::{Container, Description, Source};
 use super::new_cluster::NewCluster;
 use super::{Settings, bitnami, data_folder, official};
 use crate::CliError;
-use kavka_config::error::hide_password;
+use kavka_config::hide_password;
 use kavka_config::support::{self, ZOOKEEPER_REFUSAL};
 
 /// With one of these, the variables were written for Bitnami's image. Others with its prefix may be strays.

@@ -12,8 +12,7 @@ use rcgen::{
 
 use super::layout::PlannedNode;
 use super::output::{NewFiles, read};
-use kavka_security::tls::pem_private_key;
-use kavka_security::tls::store::{self, StoreAccess, check_server};
+use kavka_security::tls::store::{self, StoreAccess, check_server, pem_private_key};
 use kavka_shell::{Flags, ToolError, ToolResult, duration, fail, misuse};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);

@@ -17,7 +17,7 @@ use crate::CliError;
 use crate::docker::Settings;
 use kavka_config::{properties, secrets};
 use kavka_io::http::HttpServer;
-use kavka_metadata::BrokerState;
+use kavka_metadata::lifecycle::broker_lifecycle::BrokerState;
 use kavka_security::tls::HttpsServerTls;
 use kavka_server::NodeProgress;
 

@@ -9,8 +9,10 @@ use std::sync::Arc;
 use super::rate::{QuotaWindow, SampledRate, TokenBucket};
 use super::rules::{QuotaClient, QuotaRules};
 use super::sensors::{Prehashed, Sensors};
+use kavka_concepts::client_quotas::{
+    CONSUMER_BYTE_RATE, CONTROLLER_MUTATION_RATE, PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE,
+};
 use kavka_io::clock::MonotonicMs;
-use kavka_metadata::client_quotas as keys;
 
 /// A client with longer names is limited like any other, but it has no metrics.
 const NAME_BYTES_MAX: usize = 512;
@@ -32,13 +34,12 @@ impl QuotaType {
         Self::ControllerMutation,
     ];
 
-    #[doc(hidden)]
     pub fn key(self) -> &'static str {
         match self {
-            Self::Produce => keys::PRODUCER_BYTE_RATE,
-            Self::Fetch => keys::CONSUMER_BYTE_RATE,
-            Self::Request => keys::REQUEST_PERCENTAGE,
-            Self::ControllerMutation => keys::CONTROLLER_MUTATION_RATE,
+            Self::Produce => PRODUCER_BYTE_RATE,
+            Self::Fetch => CONSUMER_BYTE_RATE,
+            Self::Request => REQUEST_PERCENTAGE,
+            Self::ControllerMutation => CONTROLLER_MUTATION_RATE,
         }
     }
 }

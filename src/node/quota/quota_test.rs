@@ -7,8 +7,9 @@ use super::client_quota::ClientQuota;
 use super::rate::SampledRate;
 use super::sensors::{GENERATION_MS, GENERATION_SENSORS_MAX};
 use super::*;
+use kavka_concepts::client_quotas::{CLIENT_ID, PRODUCER_BYTE_RATE, USER};
 use kavka_io::clock::MonotonicMs;
-use kavka_metadata::client_quotas::{CLIENT_ID, ClientQuotasImage, PRODUCER_BYTE_RATE, USER};
+use kavka_metadata::client_quotas::ClientQuotasImage;
 
 const APP: QuotaClient<'static> = client("writer", "app");
 
@@ -175,7 +176,8 @@ fn refused_address_does_not_use_up_the_rate_of_others() {
 
 #[test]
 fn change_of_one_quota_leaves_the_other_rules_alone() {
-    use kavka_metadata::client_quotas::{ClientQuotaEntity, quota_record};
+    use kavka_concepts::client_quotas::ClientQuotaEntity;
+    use kavka_metadata::client_quotas::quota_record;
     use kavka_metadata::{MetadataDelta, MetadataImage};
 
     let config = kavka_config::KafkaConfig::development_defaults().unwrap();

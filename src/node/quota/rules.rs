@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use kavka_metadata::client_quotas::{CLIENT_ID, ClientQuotaEntity, USER};
+use kavka_concepts::client_quotas::{CLIENT_ID, ClientQuotaEntity, USER};
 
 /// A client, or the clients that share a limit. For the latter, an empty name stands for all names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -10,11 +10,10 @@ use uuid::Uuid;
 use super::fatal::Fatal;
 use kavka_io::threads;
 use kavka_log::LogManager;
+use kavka_metadata::lifecycle::broker_lifecycle_manager::BrokerLifecycleManager;
 use kavka_metadata::lifecycle::incarnation;
-use kavka_metadata::{
-    BrokerLifecycleManager, MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher,
-    PartitionRegistration,
-};
+use kavka_metadata::partition::PartitionRegistration;
+use kavka_metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
 use kavka_replica::ReplicaManager;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -1,8 +1,8 @@
 //! Compares a starting broker with the cluster that it joins, and words what does not fit. Pure.
 
+use kavka_concepts::feature_table::SUPPORTED_FEATURES;
 use kavka_config::{KafkaConfig, authorizer_config};
 use kavka_metadata::MetadataImage;
-use kavka_metadata::features::SUPPORTED_FEATURES;
 use kavka_protocol::internal_topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
 use kavka_raft::{ReplicaKey, VoterSet};
 

@@ -8,7 +8,8 @@ use uuid::Uuid;
 use super::storage::Storage;
 use super::{NodeEnvironment, ServerError, clock_watch, cluster_checks, millis, registration};
 use kavka_client::ControllerChannel;
-use kavka_config::{Endpoint, KafkaConfig};
+use kavka_config::KafkaConfig;
+use kavka_config::listeners::Endpoint;
 use kavka_controller::{ControllerService, ControllerServiceConfig};
 use kavka_metadata::lifecycle::incarnation;
 use kavka_metadata::{MetadataCache, MetadataLoader, MetadataLoaderConfig};
@@ -151,7 +152,7 @@ fn start_controller(
 ) -> Result<ControllerService, ServerError> {
     let (config, control) = (&node.config, &node.control);
     let bootstrap_records =
-        kavka_raft::storage::read_bootstrap_records(&*node.disk, &config.metadata_log_dir)?;
+        kavka_raft::files::storage::read_bootstrap_records(&*node.disk, &config.metadata_log_dir)?;
     // A fixed prefix in the id tells other nodes that this process can compare the logs of replicas.
     let incarnation = incarnation::signed(Uuid::from_u128(fastrand::u128(..)));
     let settings = ControllerServiceConfig {

@@ -7,7 +7,8 @@ use uuid::Uuid;
 
 use super::dynamic_config::stored_configs;
 use kavka_config::{CurrentConfig, KafkaConfig, dynamic_config};
-use kavka_metadata::{BrokerLifecycleManager, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_metadata::lifecycle::broker_lifecycle_manager::BrokerLifecycleManager;
+use kavka_metadata::{MetadataDelta, MetadataImage, MetadataPublisher};
 
 /// This publisher must be installed after the publisher that updates `current`.
 pub(super) struct CordonPublisher {

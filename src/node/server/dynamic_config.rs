@@ -11,10 +11,11 @@ use tokio::task::JoinSet;
 
 use super::broker_listeners::BrokerListeners;
 use super::log_tasks::log_cleaner_config;
+use kavka_concepts::ConfigResource;
 use kavka_config::{CurrentConfig, KafkaConfig};
 use kavka_coordinator::group::GroupCoordinatorService;
 use kavka_log::LogManager;
-use kavka_metadata::{ConfigResource, MetadataDelta, MetadataImage, MetadataPublisher, retention_of_brokers};
+use kavka_metadata::{MetadataDelta, MetadataImage, MetadataPublisher, retention_of_brokers};
 use kavka_network::ConnectionLimits;
 use kavka_replica::ReplicaManager;
 use kavka_telemetry::complaints::Cause;

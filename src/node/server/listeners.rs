@@ -7,7 +7,8 @@ use std::net::TcpListener;
 use super::security::NodeSecurity;
 use super::{ServerError, registration};
 use kavka_api::ListenerScope;
-use kavka_config::{ConfigError, Endpoint, KafkaConfig};
+use kavka_config::listeners::Endpoint;
+use kavka_config::{ConfigError, KafkaConfig};
 use kavka_network::{BoundListener, NetworkConfig};
 
 /// The sockets wait here until the node is ready to serve them.

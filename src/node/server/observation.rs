@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use kavka_activity::node_view::{ClientTotals, NodeView};
 use kavka_api::Broker;
 use kavka_concepts::activity::changes::Change;
-use kavka_concepts::node_view::{ClientTotals, NodeView};
-use kavka_config::Endpoint;
+use kavka_config::listeners::Endpoint;
 use kavka_network::ConnectionLimits;
 use kavka_network::request_metrics::RequestMetrics;
 use kavka_protocol::ApiKey;

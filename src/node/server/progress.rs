@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
 use kavka_log::{LogManager, RecoveryProgress};
-use kavka_metadata::lifecycle::broker_lifecycle_manager::BrokerLifecycleStatus;
-use kavka_metadata::{BrokerLifecycleManager, BrokerState};
+use kavka_metadata::lifecycle::broker_lifecycle::BrokerState;
+use kavka_metadata::lifecycle::broker_lifecycle_manager::{BrokerLifecycleManager, BrokerLifecycleStatus};
 
 #[derive(Default)]
 pub struct NodeProgress {

@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use kavka_metadata::client_quotas::{CONNECTION_CREATION_RATE, IP, limit_in};
+use kavka_concepts::client_quotas::{CONNECTION_CREATION_RATE, IP};
+use kavka_metadata::client_quotas::limit_in;
 use kavka_metadata::{MetadataDelta, MetadataImage, MetadataPublisher};
 use kavka_network::ConnectionLimits;
 use kavka_quota::{ClientQuotas, address};

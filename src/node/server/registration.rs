@@ -2,10 +2,11 @@
 
 use uuid::Uuid;
 
-use kavka_config::{Endpoint, KafkaConfig, listeners};
+use kavka_concepts::feature_table::SUPPORTED_FEATURES;
+use kavka_config::KafkaConfig;
+use kavka_config::listeners::{self, Endpoint};
 use kavka_log::meta_properties::LogDirIdentities;
 use kavka_metadata::MetadataImage;
-use kavka_metadata::features::SUPPORTED_FEATURES;
 use kavka_metadata::lifecycle::broker_lifecycle::BrokerLifecycleConfig;
 use kavka_network::BoundListener;
 use kavka_protocol::StrBytes;
@@ -120,7 +121,7 @@ pub(super) fn of_controller(
             .with_port(endpoint.port)
             .with_security_protocol(endpoint.security_protocol.id())
     };
-    let feature = |(name, range): &(&'static str, kavka_metadata::VersionRange)| {
+    let feature = |(name, range): &(&'static str, kavka_concepts::feature_table::VersionRange)| {
         controller_registration_request::Feature::default()
             .with_name(StrBytes::from_static_str(name))
             .with_min_supported_version(range.min)

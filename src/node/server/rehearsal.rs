@@ -11,14 +11,13 @@ use futures_util::future::join3;
 use tokio::sync::Mutex;
 
 use super::{NodeEnvironment, cluster_safeguards, security};
-use kavka_api::Broker;
-use kavka_api::context::Rehearse;
+use kavka_api::{Broker, Rehearse};
 use kavka_client::{Address, Connector};
+use kavka_concepts::meta_properties::META_PROPERTIES_NAME;
 use kavka_concepts::rehearsal;
 use kavka_config::warnings::safeguards;
 use kavka_config::{ConfigError, KafkaConfig, dynamic_config};
 use kavka_io::threads;
-use kavka_log::meta_properties::META_PROPERTIES_NAME;
 use kavka_protocol::messages::DescribeClusterRequest;
 use kavka_telemetry::complaints;
 
@@ -27,7 +26,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RELAY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reads the node's properties as its next start would.
-#[doc(hidden)]
 pub type Reread = Arc<dyn Fn() -> Result<KafkaConfig, ConfigError> + Send + Sync>;
 
 pub(super) fn of(node: &NodeEnvironment) -> Rehearse {

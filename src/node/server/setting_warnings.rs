@@ -10,13 +10,12 @@ use tokio::sync::watch;
 use super::sasl;
 use kavka_api::Broker;
 use kavka_client::{ClientError, ControllerChannel};
+use kavka_concepts::ConfigResourceType;
 use kavka_config::describe::ConfigSource;
 use kavka_config::group_config::validate_group_config;
 use kavka_config::warnings::{roles, stored};
 use kavka_config::{CurrentConfig, KafkaConfig};
-use kavka_metadata::{
-    ConfigResourceType, MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher, retention_of_brokers,
-};
+use kavka_metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher, retention_of_brokers};
 use kavka_protocol::messages::DescribeConfigsRequest;
 use kavka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kavka_telemetry::complaints::Cause;

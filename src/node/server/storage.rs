@@ -9,7 +9,7 @@ use super::{NodeEnvironment, ServerError, millis};
 use kavka_config::KafkaConfig;
 use kavka_log::meta_properties::{self, LogDirIdentities};
 use kavka_log::{LogDirFailureListener, LogError, LogManager, LogManagerConfig};
-use kavka_metadata::BrokerLifecycleManager;
+use kavka_metadata::lifecycle::broker_lifecycle_manager::BrokerLifecycleManager;
 use kavka_replica::ReplicaManager;
 use kavka_telemetry::error;
 

@@ -8,10 +8,11 @@ use std::sync::Arc;
 
 use super::fatal::Fatal;
 use super::{NodeEnvironment, ServerError};
+use kavka_concepts::ConfigResourceType;
 use kavka_config::{KafkaConfig, tiering};
 use kavka_io::disk::Disk;
 use kavka_log::TIER_MARK;
-use kavka_metadata::{ConfigResourceType, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_metadata::{MetadataDelta, MetadataImage, MetadataPublisher};
 use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use kavka_remote::store::SegmentStore;
 

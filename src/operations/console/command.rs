@@ -12,13 +12,13 @@ use super::gate::{Entrance, Site, SiteSettings, secret};
 use super::server::{self, Backend, Port, SchemaSource};
 use super::{CLIENT_ID, DEFAULT_ADDRESS, machine_name};
 use kavka_cluster_client::{ClientSettings, Properties};
-use kavka_concepts::web_port::{ListenAddress, PASSWORD_MECHANISMS};
-use kavka_config::SecurityProtocol;
 use kavka_config::java::jvm_options::system_property;
+use kavka_config::listeners::SecurityProtocol;
 use kavka_io::http::TlsSource;
 use kavka_io::signals::StopSignals;
 use kavka_registry::client::RegistryClient;
 use kavka_security::tls::HttpsServerTls;
+use kavka_security::web_port::{ListenAddress, PASSWORD_MECHANISMS};
 use kavka_shell::connection::broker_flags;
 use kavka_shell::files::read_text;
 use kavka_shell::flags::{file, switch, value};
@@ -111,11 +111,12 @@ async fn run(call: &Call) -> ToolResult {
     let mut signals = StopSignals::listen()?;
     let mut port = bind_port(call)?;
     let schemas = match call.flags.text("schema-registry")? {
-        Some(url) => Some(SchemaSource::Named(RegistryClient::remote(
-            url,
-            &BTreeMap::new(),
-            None,
-        )?)),
+        Some(url) => {
+            let client = RegistryClient::remote(url, &BTreeMap::new(), None);
+            Some(SchemaSource::Named(
+                client.map_err(|error| ToolError::Failed(error.to_string()))?,
+            ))
+        }
         None => None,
     };
     let mut properties = call.client_properties()?;

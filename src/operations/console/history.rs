@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use kavka_concepts::node_view::ClientTotals;
+use kavka_activity::node_view::ClientTotals;
 
 /// A time in milliseconds since 1970, and the value then.
 pub(super) type Point = (i64, f64);

@@ -3,7 +3,7 @@
 //! No message repeats a value that may be a password.
 
 use kavka_cluster_client::Properties;
-use kavka_config::SecurityProtocol;
+use kavka_config::listeners::SecurityProtocol;
 
 const JAAS: &str = "sasl.jaas.config";
 /// Keys of librdkafka, each with the key that Java's client has in its place.

@@ -14,7 +14,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 
 use super::{Syntax, ToolError, ToolResult, duration};
-use kavka_config::error::hide_password;
+use kavka_config::hide_password;
 
 /// A flag without a value. It overrides itself, which is clap's way to let it be repeated.
 pub fn switch(name: &'static str, help: &'static str) -> Arg {

@@ -8,8 +8,8 @@ use regex::bytes::Regex;
 
 use super::{ToolError, ToolResult};
 use kavka_concepts::TopicPartition;
+use kavka_config::java::java_order::{DEFAULT_CAPACITY, java_hash, sort_by_hash};
 use kavka_config::java::java_pattern;
-pub use kavka_config::java_order::{DEFAULT_CAPACITY, java_hash, sort_as_java_hash_map, sort_by_hash};
 
 /// `TopicPartition.hashCode`.
 pub fn partition_hash(partition: &TopicPartition) -> u32 {

@@ -67,7 +67,6 @@ mod tool;
 pub mod units;
 
 pub use flags::Flags;
-pub use kavka_io::escapes;
 pub use output::Output;
 pub use syntax::Syntax;
 pub use tool::{Call, KAFKA_VERSION, Manner, Tool, ToolError, ToolResult};

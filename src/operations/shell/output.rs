@@ -8,7 +8,8 @@ use std::cell::{Cell, RefCell};
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
 
-use super::{Manner, ToolError, ToolResult, escapes};
+use super::{Manner, ToolError, ToolResult};
+use kavka_io::escapes;
 
 const BUFFER_BYTES: usize = 64 << 10;
 

@@ -1,7 +1,7 @@
 //! Lays text out in columns. Hidden characters are spelled out, so that no name can forge a row. Pure.
 
-use super::escapes::with_escapes;
 use super::java_style::joined;
+use kavka_io::escapes::with_escapes;
 
 /// Java counts UTF-16 units when it pads a text.
 pub fn java_length(text: &str) -> usize {

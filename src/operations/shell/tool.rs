@@ -11,8 +11,7 @@ use super::flags::{switch, value};
 use super::java_style::joined;
 use super::{Flags, Output, Syntax, syntax};
 use kavka_cluster_client::ClusterError;
-use kavka_config::ConfigError;
-use kavka_config::error::hide_password;
+use kavka_config::{ConfigError, hide_password};
 
 /// What the stock tools print for `--version`.
 pub const KAFKA_VERSION: &str = "4.4.0";

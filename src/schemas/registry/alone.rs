@@ -12,11 +12,11 @@ use super::remote;
 use super::service::{Registry, RegistrySettings};
 use kavka_activity::trail::{AuditSettings, AuditTrail};
 use kavka_cluster_client::{ClientSettings, Properties};
-use kavka_concepts::web_port::ListenAddress;
 use kavka_config::ConfigError;
 use kavka_config::providers::{self, ConfigProviders};
 use kavka_io::clock::SystemClock;
 use kavka_io::signals::StopSignals;
+use kavka_security::web_port::ListenAddress;
 use kavka_telemetry::{info, warn};
 
 const STORE_PREFIX: &str = "kafkastore.";

@@ -20,6 +20,7 @@ use super::auditing::RequestOrigin;
 use super::remote::{RemoteError, RemoteRegistry};
 use super::service::Registry;
 use super::{ApiRequest, ApiResponse, subject};
+use kavka_cluster_client::{Properties, REGISTRY_LOGIN, REGISTRY_TOKEN};
 use kavka_io::threads;
 use kavka_schema_formats::SchemaType;
 
@@ -32,6 +33,8 @@ const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(4);
 const LOOK_UP_PAUSE: Duration = Duration::from_secs(30);
 /// Some registries quote a whole schema in a message.
 const MESSAGE_CHARS_MAX: usize = 4000;
+/// In a serializer's properties, the login and the token may have this prefix, and `ssl.` keys must have it.
+const PREFIX: &str = "schema.registry.";
 const NO_SUCH_SUBJECT: u32 = 40401;
 const ESCAPED_IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
@@ -229,6 +232,22 @@ impl RegistryClient {
             instances,
             gave_up_at: Arc::default(),
         }))
+    }
+
+    /// Takes the login and the TLS from the properties of a serializer.
+    pub fn from_properties(url: &str, properties: &Properties) -> RegistryCallResult<Self> {
+        let property = |key: &str| properties.text(key).filter(|text| !text.is_empty());
+        let ssl_keys = properties.0.iter().filter_map(|(key, text)| {
+            let key = key.strip_prefix(PREFIX).filter(|key| key.starts_with("ssl."))?;
+            Some((key.to_owned(), text.clone()))
+        });
+        let login = property(&format!("{PREFIX}{REGISTRY_LOGIN}")).or(property(REGISTRY_LOGIN));
+        let token = property(&format!("{PREFIX}{REGISTRY_TOKEN}")).or(property(REGISTRY_TOKEN));
+        let client = Self::remote(url, &BTreeMap::from_iter(ssl_keys), login)?;
+        Ok(match (login, token) {
+            (None, Some(token)) => client.with_bearer_token(token),
+            _ => client,
+        })
     }
 
     /// The token replaces the login.

@@ -13,7 +13,7 @@ use super::auditing::RequestOrigin;
 use super::client::RegistryClient;
 use super::gate::UserOfNode;
 use super::service::Registry;
-use kavka_concepts::node_view::NodeView;
+use kavka_activity::node_view::NodeView;
 use kavka_security::Principal;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

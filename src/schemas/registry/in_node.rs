@@ -17,13 +17,13 @@ use super::gate::{Gate, LOGIN_TIMEOUT, LoginListener};
 use super::port::RegistryPort;
 use super::service::{Registry, RegistrySettings};
 use super::{CLIENT_ID, remote};
+use kavka_activity::node_view::{NodeView, Observer};
 use kavka_client::{Address, Connector};
 use kavka_cluster_client::ClientSettings;
-use kavka_concepts::node_view::{NodeView, Observer};
-use kavka_concepts::web_port::{self, ListenAddress};
 use kavka_config::{ConfigError, KafkaConfig, authorizer_config};
 use kavka_io::clock::SystemClock;
 use kavka_io::threads;
+use kavka_security::web_port::{self, ListenAddress};
 use kavka_telemetry::complaints::log_for_good;
 use kavka_telemetry::{error, info, warn};
 

@@ -22,11 +22,11 @@ use super::error::{Code, RegistryError, RegistryResult};
 use super::gate::{Gate, UserOfNode};
 use super::service::Registry;
 use super::{ApiRequest, ApiResponse, FORWARDED_HEADER, MEDIA_TYPE};
-use kavka_concepts::web_port::ListenAddress;
 use kavka_config::ConfigError;
 use kavka_io::http::{ConnectionEnds, HttpServer};
 use kavka_schema_formats::SCHEMA_BYTES_MAX;
 use kavka_security::tls::HttpsServerTls;
+use kavka_security::web_port::ListenAddress;
 
 /// The escapes of JSON make a schema longer.
 const BODY_BYTES_MAX: usize = 3 * SCHEMA_BYTES_MAX;

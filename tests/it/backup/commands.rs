@@ -6,8 +6,8 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
-use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
-use kavka::record::{BatchBuilder, BatchOptions};
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka_record::{BatchBuilder, BatchOptions};
 use tempfile::TempDir;
 
 use crate::mirror::acls::create_topics;

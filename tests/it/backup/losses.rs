@@ -4,8 +4,8 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use kavka::protocol::ErrorCode;
-use kavka::protocol::messages::{ListOffsetsRequest, OffsetFetchRequest, ProduceRequest};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::{ListOffsetsRequest, OffsetFetchRequest, ProduceRequest};
 use rustls::crypto::aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256;
 use serde_json::{Value, json};
 
@@ -440,7 +440,7 @@ fn denied_topic_or_group_holds_up_no_other() {
     let node = Node::start(&[
         (
             "authorizer.class.name",
-            kavka::config::authorizer_config::STANDARD_AUTHORIZER,
+            kavka_config::authorizer_config::STANDARD_AUTHORIZER,
         ),
         ("allow.everyone.if.no.acl.found", "true"),
     ]);

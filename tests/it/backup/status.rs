@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
-use kavka::record::BatchOptions;
 use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka_record::BatchOptions;
 use serde_json::{Value, json};
 
 use crate::diagnosis::{Operator, own_kinds};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, BytesMut};
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use kafka_protocol::protocol::{Decodable, StrBytes};
-use kavka::protocol::messages::{
+use kavka_protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, CreateTopicsResponse, DescribeGroupsResponse,
 };
 

@@ -9,8 +9,8 @@ use std::time::Instant;
 use bytes::Buf;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
-use kavka::protocol::ErrorCode;
-use kavka::protocol::messages::FetchRequest;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::FetchRequest;
 
 use crate::support::client::{Client, encode_request};
 use crate::support::node::{Node, PATIENCE, wait_until};

@@ -7,9 +7,10 @@ use std::thread;
 use bytes::Bytes;
 use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kavka::protocol::ErrorCode;
-use kavka::record::varint::put_varlong;
-use kavka::record::{BatchBuilder, BatchHeader, BatchOptions, Compression};
+use kavka_protocol::ErrorCode;
+use kavka_record::compression::Compression;
+use kavka_record::varint::put_varlong;
+use kavka_record::{BatchBuilder, BatchHeader, BatchOptions};
 
 use crate::support::client::Client;
 use crate::support::node::{Node, PATIENCE, kavka_command, wait_until};

@@ -3,8 +3,8 @@
 use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::sync::Arc;
 
-use kavka::protocol::messages::{MetadataRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
-use kavka::security::tls::crypto_provider;
+use kavka_protocol::messages::{MetadataRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
+use kavka_security::tls::crypto_provider;
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::monitoring::metrics;

@@ -9,8 +9,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use kavka::network::descriptors::raise_soft_limit;
-use kavka::protocol::messages::ApiVersionsRequest;
+use kavka_network::descriptors::raise_soft_limit;
+use kavka_protocol::messages::ApiVersionsRequest;
 
 use crate::support::client::{Client, encode_request};
 use crate::support::node::{Node, wait_until};

@@ -3,7 +3,7 @@
 
 use kafka_protocol::messages::BrokerId;
 use kafka_protocol::protocol::StrBytes;
-use kavka::protocol::messages::{
+use kavka_protocol::messages::{
     AddPartitionsToTxnRequest, DescribeConfigsRequest, DescribeProducersRequest, FetchRequest,
     FindCoordinatorRequest, ListOffsetsRequest, MetadataRequest, ProduceRequest,
     add_partitions_to_txn_request, describe_configs_request, describe_producers_request,

@@ -1,10 +1,11 @@
-//! Quotas and limits of listeners on a running node. `compat-tests/security/quotas.py` has the exact answers.
+//! Quotas and limits of listeners on a running node. `compat-tests/security/access-control/quotas.py` has the
+//! exact answers.
 
 use std::time::{Duration, Instant};
 
-use kavka::protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
-use kavka::protocol::messages::{AlterClientQuotasRequest, ApiVersionsRequest, CreateTopicsRequest};
-use kavka::protocol::{ErrorCode, StrBytes};
+use kavka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kavka_protocol::messages::{AlterClientQuotasRequest, ApiVersionsRequest, CreateTopicsRequest};
+use kavka_protocol::{ErrorCode, StrBytes};
 
 use crate::monitoring::metrics::{page, value};
 use crate::setup::configs::{BROKER, SET, alter, altered};

@@ -4,8 +4,8 @@ use std::io::Read;
 use std::net::Shutdown;
 
 use kafka_protocol::protocol::{Request, StrBytes};
-use kavka::protocol::messages::join_group_request::JoinGroupRequestProtocol;
-use kavka::protocol::messages::{FindCoordinatorRequest, GroupId, JoinGroupRequest, ProduceRequest};
+use kavka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kavka_protocol::messages::{FindCoordinatorRequest, GroupId, JoinGroupRequest, ProduceRequest};
 
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;

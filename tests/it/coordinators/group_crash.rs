@@ -12,19 +12,19 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::thread;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kavka::protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
-use kavka::protocol::messages::leave_group_request::MemberIdentity;
-use kavka::protocol::messages::offset_commit_request::{
+use kavka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use kavka_protocol::messages::leave_group_request::MemberIdentity;
+use kavka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use kavka::protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
-use kavka::protocol::messages::sync_group_request::SyncGroupRequestAssignment;
-use kavka::protocol::messages::{
+use kavka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use kavka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use kavka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
     DescribeGroupsRequest, HeartbeatRequest, JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest,
     OffsetFetchRequest, SyncGroupRequest,
 };
-use kavka::protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ErrorCode, StrBytes};
 
 use crate::coordinators::groups::{
     HEARTBEAT, JOIN_GROUP, OFFSET_COMMIT, OFFSET_FETCH, SYNC_GROUP, find_coordinator, group, is_coming,

@@ -7,19 +7,19 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kavka::protocol::messages::join_group_request::JoinGroupRequestProtocol;
-use kavka::protocol::messages::leave_group_request::MemberIdentity;
-use kavka::protocol::messages::offset_commit_request::{
+use kavka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kavka_protocol::messages::leave_group_request::MemberIdentity;
+use kavka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use kavka::protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
-use kavka::protocol::messages::sync_group_request::SyncGroupRequestAssignment;
-use kavka::protocol::messages::{
+use kavka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use kavka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use kavka_protocol::messages::{
     ApiVersionsRequest, ConsumerGroupHeartbeatRequest, DescribeGroupsRequest, FindCoordinatorRequest,
     GroupId, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest,
     OffsetFetchRequest, SyncGroupRequest,
 };
-use kavka::protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ErrorCode, StrBytes};
 
 use crate::support::client::Client;
 use crate::support::node::{Node, wait_until};

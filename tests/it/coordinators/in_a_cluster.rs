@@ -3,21 +3,21 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use kavka::protocol::ErrorCode;
-use kavka::protocol::internal_topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
-use kavka::protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use kavka::protocol::messages::alter_partition_reassignments_request::{
+use kavka_protocol::ErrorCode;
+use kavka_protocol::internal_topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
+use kavka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use kavka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use kavka::protocol::messages::txn_offset_commit_request::{
+use kavka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use kavka::protocol::messages::{
+use kavka_protocol::messages::{
     AddPartitionsToTxnRequest, AlterPartitionReassignmentsRequest, BrokerId, DeleteTopicsRequest,
     ElectLeadersRequest, EndTxnRequest, InitProducerIdRequest, JoinGroupResponse, OffsetFetchRequest,
     ProduceRequest, ProducerId, SyncGroupRequest, TransactionalId, TxnOffsetCommitRequest,
 };
-use kavka::record::{BatchBuilder, BatchOptions};
+use kavka_record::{BatchBuilder, BatchOptions};
 
 use crate::coordinators::groups::{
     OFFSET_COMMIT, commit_request, fetch_offset, group, heartbeat, is_coming, join_alone, text,

@@ -1,20 +1,20 @@
 //! Committed offsets over the wire: fetched in every form, deleted on request, gone with their topic. The
 //! answers are those that Apache Kafka 4.4 gave to the same requests.
 
-use kavka::protocol::messages::offset_commit_request::{
+use kavka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use kavka::protocol::messages::offset_delete_request::{
+use kavka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use kavka::protocol::messages::offset_fetch_request::{
+use kavka_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
-use kavka::protocol::messages::{
+use kavka_protocol::messages::{
     DeleteGroupsRequest, DeleteTopicsRequest, FindCoordinatorRequest, GroupId, OffsetCommitRequest,
     OffsetDeleteRequest, OffsetFetchRequest, OffsetFetchResponse,
 };
-use kavka::protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ErrorCode, StrBytes};
 
 use crate::support::client::Client;
 use crate::support::node::{Node, wait_until};

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
-use kavka::protocol::messages::alter_share_group_offsets_request::{
+use kavka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
-use kavka::protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
-use kavka::protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use kavka::protocol::messages::share_fetch_response::PartitionData;
-use kavka::protocol::messages::*;
-use kavka::record::{BatchBuilder, BatchOptions, Batches, crc_is_valid, records_of};
+use kavka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use kavka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kavka_protocol::messages::share_fetch_response::PartitionData;
+use kavka_protocol::messages::*;
+use kavka_record::{BatchBuilder, BatchOptions, Batches, crc_is_valid, records_of};
 use uuid::Uuid;
 
 use crate::monitoring::metrics::{page, value};
@@ -962,7 +962,7 @@ fn reset_overcomes_the_state_that_an_earlier_group_has_left() {
 #[test]
 fn reset_tells_which_partitions_it_has_moved_if_a_member_joins_before_its_second_attempt() {
     use initialize_share_group_state_request::{InitializeStateData, PartitionData};
-    use kavka::protocol::ErrorCode;
+    use kavka_protocol::ErrorCode;
     let settings = [&SETTINGS[..], &[("offsets.topic.num.partitions", "1")]].concat();
     let mut cluster = Cluster::with_own_controller(2, &settings);
     cluster.create_topic(TOPIC, &[&[1], &[1]], &[]);

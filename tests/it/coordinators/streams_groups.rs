@@ -1,15 +1,16 @@
 //! Streams groups on a real node: their internal topics, permissions, metrics and a restart.
 //!
-//! `compat-tests/raw/streams_groups_test.py` compares the answers with Apache Kafka's.
+//! `compat-tests/raw-requests/groups-and-transactions/streams_groups_test.py` compares the answers with
+//! Apache Kafka's.
 
-use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
-use kavka::protocol::messages::streams_group_heartbeat_request::{Subtopology, TaskIds, TopicInfo, Topology};
-use kavka::protocol::messages::{
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka_protocol::messages::streams_group_heartbeat_request::{Subtopology, TaskIds, TopicInfo, Topology};
+use kavka_protocol::messages::{
     FindCoordinatorRequest, GroupId, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
     StreamsGroupHeartbeatResponse,
 };
-use kavka::protocol::{ErrorCode, StrBytes};
-use kavka::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 use crate::monitoring::metrics;
 use crate::security::acls::allow;

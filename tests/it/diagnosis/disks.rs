@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::process::Command;
 
-use kavka::protocol::messages::ProduceRequest;
+use kavka_protocol::messages::ProduceRequest;
 
 use super::Operator;
 use super::reports::Gauges;

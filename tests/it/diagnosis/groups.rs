@@ -1,8 +1,8 @@
 //! Groups whose offsets lie outside the log, or that keep rebalancing.
 
-use kavka::protocol::messages::leave_group_request::MemberIdentity;
-use kavka::protocol::messages::{ConsumerGroupHeartbeatRequest, LeaveGroupRequest, TopicName};
-use kavka::record::BatchBuilder;
+use kavka_protocol::messages::leave_group_request::MemberIdentity;
+use kavka_protocol::messages::{ConsumerGroupHeartbeatRequest, LeaveGroupRequest, TopicName};
+use kavka_record::BatchBuilder;
 
 use super::Operator;
 use crate::coordinators::groups::{find_coordinator, group, join_alone};

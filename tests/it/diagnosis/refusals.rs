@@ -3,10 +3,10 @@
 use std::io::Write;
 use std::net::TcpStream;
 
-use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
-use kavka::protocol::messages::metadata_request::MetadataRequestTopic;
-use kavka::protocol::messages::{JoinGroupRequest, MetadataRequest, TopicName};
-use kavka::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kavka_protocol::messages::{JoinGroupRequest, MetadataRequest, TopicName};
+use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 use super::reports::Gauges;
 use super::{Operator, kinds};

@@ -1,9 +1,9 @@
 //! The report of a node itself: who gets it, and how its troubles show in the metrics.
 
 use bytes::Bytes;
-use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
-use kavka::protocol::messages::{DescribeClusterRequest, FindCoordinatorRequest};
-use kavka::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka_protocol::messages::{DescribeClusterRequest, FindCoordinatorRequest};
+use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 use serde_json::Value;
 
 use super::Operator;

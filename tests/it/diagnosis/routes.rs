@@ -1,6 +1,6 @@
 //! The way that a client takes: bootstrap addresses, advertised addresses and listeners.
 
-use kavka::protocol::messages::MetadataRequest;
+use kavka_protocol::messages::MetadataRequest;
 
 use super::reports::Gauges;
 use super::{Operator, kinds};

@@ -1,10 +1,10 @@
 //! `kavka status` sees what fails without any error, and claims no more than it knows.
 
-use kavka::protocol::messages::offset_commit_request::{
+use kavka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use kavka::protocol::messages::{ApiVersionsRequest, ConsumerGroupHeartbeatRequest, OffsetCommitRequest};
-use kavka::record::BatchBuilder;
+use kavka_protocol::messages::{ApiVersionsRequest, ConsumerGroupHeartbeatRequest, OffsetCommitRequest};
+use kavka_record::BatchBuilder;
 
 use crate::coordinators::groups::{find_coordinator, group};
 use crate::coordinators::offsets::commit;
@@ -250,7 +250,7 @@ fn deleted_state_of_the_cluster_is_told_also_after_its_topic_is_back() {
         topic::create(&mut client, name, 1, &[MARKED]);
     }
     let names = ["_schemas", "_kavka_mirrors"].map(topic::name).to_vec();
-    let deletion = kavka::protocol::messages::DeleteTopicsRequest::default().with_topic_names(names);
+    let deletion = kavka_protocol::messages::DeleteTopicsRequest::default().with_topic_names(names);
     client.call(5, &deletion.with_timeout_ms(30_000));
     operator.sees("internal_topic_deleted", "no mirror can continue");
     operator.sees("mark_without_owner", "The topic copy ");

@@ -1,7 +1,7 @@
 //! Transactions that hang, are very old, or only look old.
 
-use kavka::protocol::messages::{EndTxnRequest, InitProducerIdRequest, ProducerId, TransactionalId};
-use kavka::record::{BatchBuilder, BatchOptions};
+use kavka_protocol::messages::{EndTxnRequest, InitProducerIdRequest, ProducerId, TransactionalId};
+use kavka_record::{BatchBuilder, BatchOptions};
 
 use super::{Operator, kinds};
 use crate::coordinators::groups::{OFFSET_COMMIT, commit_request, find_coordinator, join_alone, text};

@@ -1,10 +1,8 @@
 //! `cordoned.log.dirs` (KIP-1066). The answers are those of Apache Kafka 4.4.
 
-use kavka::protocol::messages::alter_replica_log_dirs_request::{
-    AlterReplicaLogDir, AlterReplicaLogDirTopic,
-};
-use kavka::protocol::messages::{AlterReplicaLogDirsRequest, CreateTopicsRequest, DescribeLogDirsRequest};
-use kavka::protocol::{ErrorCode, StrBytes};
+use kavka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+use kavka_protocol::messages::{AlterReplicaLogDirsRequest, CreateTopicsRequest, DescribeLogDirsRequest};
+use kavka_protocol::{ErrorCode, StrBytes};
 
 use crate::monitoring::metrics;
 use crate::setup::configs::{BROKER, DELETE, SET, alter, altered};

@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-use kavka::protocol::messages::{
+use kavka_protocol::messages::{
     DeleteRecordsRequest, DeleteTopicsRequest, MetadataRequest, delete_records_request,
 };
 

@@ -1,6 +1,6 @@
 //! DeleteRecords and DescribeLogDirs over the wire, on a node with several log directories.
 
-use kavka::protocol::messages::{
+use kavka_protocol::messages::{
     DeleteRecordsRequest, DescribeLogDirsRequest, delete_records_request, describe_log_dirs_request,
 };
 

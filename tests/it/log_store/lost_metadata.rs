@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use kavka::protocol::messages::{DeleteTopicsRequest, MetadataRequest};
+use kavka_protocol::messages::{DeleteTopicsRequest, MetadataRequest};
 
 use crate::monitoring::metrics;
 use crate::support::cluster::{CONTROLLER_ID, Cluster};

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use kafka_protocol::messages::MetadataRequest;
-use kavka::protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest, create_topics_request};
+use kavka_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest, create_topics_request};
 
 use crate::log_store::restart::rounds;
 use crate::support::client::Client;

@@ -5,8 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use kafka_protocol::messages::BrokerId;
-use kavka::protocol::messages::{ListOffsetsRequest, list_offsets_request};
-use kavka::record::{Batches, crc_is_valid};
+use kavka_protocol::messages::{ListOffsetsRequest, list_offsets_request};
+use kavka_record::{Batches, crc_is_valid};
 use serde_json::Value;
 
 use crate::support::client::Client;
@@ -132,7 +132,7 @@ fn batch_damaged_below_the_recovery_point_is_refused_and_one_above_it_ends_the_l
     let response = client.call(topic::FETCH, &fetch_request("crash-idempotent", 0, 5, 0));
     assert_eq!(
         response.responses[0].partitions[0].error_code,
-        kavka::protocol::ErrorCode::CorruptMessage.code()
+        kavka_protocol::ErrorCode::CorruptMessage.code()
     );
     assert_eq!(batches(&mut client, "crash", 40), [(40, true)]);
 }

@@ -4,9 +4,9 @@
 use bytes::BytesMut;
 use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kavka::protocol::records::metadata::{ConfigRecord, MetadataRecord};
-use kavka::protocol::special_timestamps::{EARLIEST, LATEST, LATEST_TIERED};
-use kavka::record::{BatchBuilder, BatchOptions, Batches};
+use kavka_protocol::records::metadata::{ConfigRecord, MetadataRecord};
+use kavka_protocol::special_timestamps::{EARLIEST, LATEST, LATEST_TIERED};
+use kavka_record::{BatchBuilder, BatchOptions, Batches};
 
 use crate::setup::configs::{BROKER, SET, TOPIC, alter, altered};
 use crate::support::cluster::{CONTROLLER_ID, Cluster};

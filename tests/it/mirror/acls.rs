@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
-use kavka::protocol::messages::DescribeAclsRequest;
-use kavka::security::acl::codes;
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka_protocol::messages::DescribeAclsRequest;
+use kavka_security::acl::codes;
 
 use crate::support::client::Client;
 use crate::support::mirror::MirrorFile;

@@ -3,9 +3,9 @@
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
-use kavka::protocol::messages::{FetchRequest, TransactionalId};
-use kavka::record::{BatchBuilder, BatchOptions, Batches};
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka_protocol::messages::{FetchRequest, TransactionalId};
+use kavka_record::{BatchBuilder, BatchOptions, Batches};
 
 use crate::diagnosis::Operator;
 use crate::log_store::full_disk::delete_records;

@@ -4,18 +4,18 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
-use kavka::protocol::ErrorCode;
-use kavka::protocol::messages::fetch_response::PartitionData;
-use kavka::protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
-use kavka::protocol::messages::{ApiVersionsRequest, ProducerId, WriteTxnMarkersRequest};
-use kavka::record::{BatchBuilder, BatchOptions, Batches, NO_TIMESTAMP, empty_batch};
-use kavka::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 use kavka_cluster_client::admin::copies::CopySupport;
 use kavka_cluster_client::mirror_state::STATE_TOPIC;
 use kavka_cluster_client::{ClientSettings, Properties};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend, MARK_KEY, PRODUCER_ID_SHIFT};
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::fetch_response::PartitionData;
+use kavka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use kavka_protocol::messages::{ApiVersionsRequest, ProducerId, WriteTxnMarkersRequest};
+use kavka_record::{BatchBuilder, BatchOptions, Batches, NO_TIMESTAMP, empty_batch};
+use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;

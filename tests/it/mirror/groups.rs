@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
-use kavka::protocol::ErrorCode;
-use kavka::protocol::messages::offset_commit_request::{
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use kavka::protocol::messages::{GroupId, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest};
-use kavka::protocol::special_timestamps::EARLIEST;
+use kavka_protocol::messages::{GroupId, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest};
+use kavka_protocol::special_timestamps::EARLIEST;
 
 use crate::backup::commands::Folder;
 use crate::diagnosis::Operator;

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use kavka::protocol::messages::DescribeLogDirsRequest;
+use kavka_protocol::messages::DescribeLogDirsRequest;
 use serde_json::Value;
 
 use crate::backup::commands::Folder;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::messages::metadata_response::MetadataResponseBroker;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, BrokerId, MetadataRequest};
-use kavka::record::{BatchBuilder, BatchOptions, Batches, records_of};
+use kavka_record::{BatchBuilder, BatchOptions, Batches, records_of};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::backup::commands::Folder;

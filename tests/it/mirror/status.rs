@@ -3,9 +3,9 @@
 use std::process::Child;
 use std::time::Instant;
 
-use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
-use kavka::record::{BatchBuilder, BatchOptions};
 use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka_record::{BatchBuilder, BatchOptions};
 use serde_json::json;
 
 use crate::diagnosis::{Operator, own_kinds};

@@ -1,12 +1,11 @@
 //! What a client pushes is on the metrics page for as long as the client is there.
 
-use kavka::protocol::messages::{
+use kavka_protocol::messages::{
     ApiVersionsRequest, GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse,
     PushTelemetryRequest,
 };
-use kavka::protocol::{ApiKey, ErrorCode};
-use kavka::record::Compression;
-use kavka::record::compression::compress;
+use kavka_protocol::{ApiKey, ErrorCode};
+use kavka_record::compression::{Compression, compress};
 
 use crate::monitoring::metrics::{page, value};
 use crate::setup::configs::{SET, alter, altered};

@@ -2,14 +2,14 @@
 
 use std::io::Write;
 
-use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
-use kavka::protocol::ErrorCode;
-use kavka::protocol::messages::fetch_request::ForgottenTopic;
-use kavka::protocol::messages::{ApiVersionsRequest, DescribeClusterRequest, GroupId, HeartbeatRequest};
-use kavka::security::acl::AclOperation::{Alter, Describe, DescribeConfigs, Read};
-use kavka::security::acl::{CLUSTER_NAME, ResourceType};
 use kavka_concepts::activity::clients::{Application, ClientsQuestion, NodeClients};
 use kavka_concepts::activity::{ActivityAnswer, ActivityQuestion, ActivityRequest};
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::fetch_request::ForgottenTopic;
+use kavka_protocol::messages::{ApiVersionsRequest, DescribeClusterRequest, GroupId, HeartbeatRequest};
+use kavka_security::acl::AclOperation::{Alter, Describe, DescribeConfigs, Read};
+use kavka_security::acl::{CLUSTER_NAME, ResourceType};
 
 use crate::security::acls::allow;
 use crate::security::sasl::{PLAIN_JAAS_KEY, PLAIN_LISTENER, PLAIN_MODULE, authenticate};
@@ -267,7 +267,7 @@ fn send_client_ids(flood: &mut Client, count: usize) {
         let mut frames = Vec::new();
         for number in first..first + 100 {
             let id = format!("{number}-{}", "x".repeat(300));
-            let frame = kavka::client::encode_request(&heartbeat("billing"), 4, 0, Some(id.into())).unwrap();
+            let frame = kavka_client::encode_request(&heartbeat("billing"), 4, 0, Some(id.into())).unwrap();
             frames.extend_from_slice(&(frame.len() as u32).to_be_bytes());
             frames.extend_from_slice(&frame);
         }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use kavka::protocol::messages::{BrokerId, MetadataRequest, UnregisterBrokerRequest};
+use kavka_protocol::messages::{BrokerId, MetadataRequest, UnregisterBrokerRequest};
 
 use crate::support::client::Client;
 use crate::support::cluster::{CONTROLLER_ID, Cluster};

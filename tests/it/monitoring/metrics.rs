@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Instant;
 
 use bytes::Bytes;
-use kavka::record::{BatchBuilder, BatchOptions};
+use kavka_record::{BatchBuilder, BatchOptions};
 
 use crate::support::client::Client;
 use crate::support::node::{Node, PATIENCE, wait_until};

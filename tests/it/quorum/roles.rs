@@ -1,11 +1,11 @@
 //! Nodes of one role, and the way of a request from a broker to the active controller.
 
 use bytes::Bytes;
-use kavka::protocol::messages::{
+use kavka_protocol::messages::{
     AlterConfigsRequest, CreateTopicsRequest, EnvelopeRequest, FindCoordinatorRequest, MetadataRequest,
     alter_configs_request, metadata_request,
 };
-use kavka::protocol::{ErrorCode, Request};
+use kavka_protocol::{ErrorCode, Request};
 
 use crate::support::client::{Client, encode_request};
 use crate::support::cluster::{CONTROLLER_ID, Cluster};

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use kavka::embedded::Cluster;
-use kavka::protocol::messages::{BrokerId, FetchRequest, create_topics_request};
+use kavka_protocol::messages::{BrokerId, FetchRequest, create_topics_request};
 
 use crate::support::client::Client;
 use crate::support::node::wait_until;

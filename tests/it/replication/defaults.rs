@@ -1,7 +1,7 @@
 //! What a new topic gets in a cluster whose files do not mention replicas, and brokers whose files differ.
 
-use kavka::protocol::messages::MetadataRequest;
-use kavka::protocol::messages::metadata_request::MetadataRequestTopic;
+use kavka_protocol::messages::MetadataRequest;
+use kavka_protocol::messages::metadata_request::MetadataRequestTopic;
 
 use crate::diagnosis::Operator;
 use crate::support::cluster::{CONTROLLER_ID, Cluster};

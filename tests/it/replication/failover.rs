@@ -1,6 +1,6 @@
 //! A dead node is noticed without its session timeout, and a live one keeps its id.
 
-use kavka::protocol::messages::DescribeClusterRequest;
+use kavka_protocol::messages::DescribeClusterRequest;
 
 use crate::support::client::Client;
 use crate::support::cluster::{CONTROLLER_ID, Cluster};

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use kavka::protocol::messages::alter_partition_reassignments_request::{
+use kavka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use kavka::protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId, ProduceRequest};
+use kavka_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId, ProduceRequest};
 
 use crate::log_store::full_disk::{SmallDisk, delete_records};
 use crate::monitoring::metrics::{page, value};

@@ -4,7 +4,7 @@
 
 use std::fs;
 
-use kavka::protocol::messages::ElectLeadersRequest;
+use kavka_protocol::messages::ElectLeadersRequest;
 
 use crate::monitoring::metrics;
 use crate::support::cluster::{CONTROLLER_ID, Cluster};

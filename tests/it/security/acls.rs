@@ -1,15 +1,16 @@
 //! Authorization across restarts and between nodes. Clients and nodes are all User:ANONYMOUS here.
 //!
-//! `compat-tests/security/permissions.py` compares the answer to each request with Apache Kafka's.
+//! `compat-tests/security/access-control/permissions.py` compares the answer to each request with Apache
+//! Kafka's.
 
-use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
-use kavka::protocol::ErrorCode;
-use kavka::protocol::messages::create_acls_request::AclCreation;
-use kavka::protocol::messages::delete_acls_request::DeleteAclsFilter;
-use kavka::protocol::messages::{
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::create_acls_request::AclCreation;
+use kavka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kavka_protocol::messages::{
     ApiVersionsRequest, CreateAclsRequest, CreateTopicsRequest, DeleteAclsRequest, DescribeQuorumRequest,
 };
-use kavka::security::acl::{AclOperation, CLUSTER_NAME, ResourceType, codes};
+use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType, codes};
 
 use crate::setup::configs;
 use crate::support::client::Client;

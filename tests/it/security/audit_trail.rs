@@ -3,12 +3,12 @@
 use std::fs;
 use std::path::Path;
 
-use kavka::protocol::messages::*;
-use kavka::protocol::{ErrorCode, StrBytes};
-use kavka::security::acl::AclOperation::{Describe, DescribeConfigs};
-use kavka::security::acl::{CLUSTER_NAME, ResourceType};
 use kavka_concepts::activity::changes::{Change, ChangeOutcome, NodeChanges, merge};
 use kavka_concepts::activity::{ActivityAnswer, ActivityQuestion};
+use kavka_protocol::messages::*;
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::AclOperation::{Describe, DescribeConfigs};
+use kavka_security::acl::{CLUSTER_NAME, ResourceType};
 use serde_json::{Value, json};
 
 use crate::monitoring::client_table::{ask, log_in, secured_node};

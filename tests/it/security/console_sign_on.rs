@@ -1,5 +1,5 @@
-//! The console's single sign-on, with a provider that can also answer wrongly. compat-tests/console has a
-//! real provider and a browser.
+//! The console's single sign-on, with a provider that can also answer wrongly.
+//! compat-tests/operations/console has a real provider and a browser.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -7,7 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 
-use kavka::security::sasl::oauthbearer::jwt::{encode, signing_input};
+use kavka_security::sasl::oauthbearer::jwt::{encode, signing_input};
 use rcgen::{KeyPair, SigningKey};
 use serde_json::{Value, json};
 

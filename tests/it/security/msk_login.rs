@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{Bytes, BytesMut};
-use kavka::security::sasl::oauthbearer::message::FirstMessage;
-use kavka::security::tls::crypto_provider;
 use kavka_protocol::messages::*;
 use kavka_protocol::{ApiKey, Decodable, Encodable, ErrorCode};
+use kavka_security::sasl::oauthbearer::message::FirstMessage;
+use kavka_security::tls::crypto_provider;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 

@@ -1,9 +1,9 @@
 //! No request deletes a protected topic or its records, or lets them go sooner.
 
-use kavka::protocol::ErrorCode;
-use kavka::protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use kavka::protocol::messages::delete_topics_request::DeleteTopicState;
-use kavka::protocol::messages::{AlterConfigsRequest, DeleteTopicsRequest};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kavka_protocol::messages::delete_topics_request::DeleteTopicState;
+use kavka_protocol::messages::{AlterConfigsRequest, DeleteTopicsRequest};
 
 use crate::diagnosis::Operator;
 use crate::mirror::copy_append::MARKED;

@@ -2,8 +2,8 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
-use kavka::protocol::ErrorCode;
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka_protocol::ErrorCode;
 
 use crate::setup::check::assert_check;
 use crate::setup::configs::{BROKER, DELETE, SET, alter};

@@ -1,22 +1,23 @@
-//! SASL between real processes. `compat-tests/security/logins.py` compares single answers with Kafka's.
+//! SASL between real processes. `compat-tests/security/access-control/logins.py` compares single answers with
+//! Kafka's.
 
 use std::io::{Read, Write};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use kavka::config::{KafkaConfig, ListenerSettings};
-use kavka::protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use kavka::protocol::messages::alter_user_scram_credentials_request::{
+use kavka_config::{KafkaConfig, ListenerSettings};
+use kavka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kavka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
-use kavka::protocol::messages::{
+use kavka_protocol::messages::{
     AlterConfigsRequest, AlterUserScramCredentialsRequest, CreateDelegationTokenRequest,
     DescribeDelegationTokenRequest, ExpireDelegationTokenRequest, MetadataRequest, ProduceRequest,
     SaslAuthenticateRequest, SaslHandshakeRequest,
 };
-use kavka::security::sasl::SaslClient;
-use kavka::security::sasl::scram::ScramMechanism;
+use kavka_security::sasl::SaslClient;
+use kavka_security::sasl::scram::ScramMechanism;
 
 use crate::monitoring::metrics;
 use crate::setup::refused_starts::Refused;
@@ -338,7 +339,7 @@ fn reauthentication_with_a_token_takes_away_the_right_to_create_tokens() {
     let mut client = log_in(node.address(), SCRAM, "scram").unwrap();
     assert_eq!(client.call(3, &create).error_code, 0);
     let mut client = authenticate(client, SCRAM, &token_line).unwrap();
-    let not_allowed = kavka::protocol::ErrorCode::DelegationTokenRequestNotAllowed;
+    let not_allowed = kavka_protocol::ErrorCode::DelegationTokenRequestNotAllowed;
     assert_eq!(client.call(3, &create).error_code, not_allowed.code());
 }
 

@@ -5,9 +5,9 @@ use std::io::{Read, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use kavka::protocol::ErrorCode;
-use kavka::protocol::messages::MetadataRequest;
-use kavka::security::tls::crypto_provider;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::MetadataRequest;
+use kavka_security::tls::crypto_provider;
 use rcgen::{BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{AlertDescription, ClientConfig, RootCertStore};

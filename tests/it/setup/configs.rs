@@ -1,11 +1,11 @@
 //! Changed configs over the wire: acted on at once, kept over a restart, read by everyone who is asked.
 
-use kavka::protocol::messages::{
+use kavka_protocol::messages::{
     AlterConfigsRequest, DescribeConfigsRequest, DescribeProducersRequest, IncrementalAlterConfigsRequest,
     ListConfigResourcesRequest, alter_configs_request, describe_configs_request, describe_producers_request,
     incremental_alter_configs_request,
 };
-use kavka::protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ErrorCode, StrBytes};
 
 use crate::setup::check::assert_check;
 use crate::support::client::Client;
@@ -77,7 +77,7 @@ fn node_warns_of_a_future_timestamp_that_holds_up_retention() {
     ]);
     let mut client = Client::connect(node.address());
     topic::create(&mut client, "early", 1, &[("retention.ms", "1")]);
-    let mut records = kavka::record::BatchBuilder::new(Default::default());
+    let mut records = kavka_record::BatchBuilder::new(Default::default());
     records.append(topic::now_ms() + 1_800_000, None, Some(b"value"), &[]);
     produce(&mut client, "early", 0, records.build().unwrap()).unwrap();
     wait_until("the node warns", || {

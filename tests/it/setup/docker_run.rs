@@ -2,7 +2,7 @@
 
 use std::process::{Child, Stdio};
 
-use kavka::protocol::messages::MetadataRequest;
+use kavka_protocol::messages::MetadataRequest;
 
 use crate::diagnosis::Operator;
 use crate::support::client::Client;

@@ -3,7 +3,7 @@
 use std::net::{SocketAddr, TcpStream};
 
 use kavka::embedded::{Cluster, Error};
-use kavka::protocol::messages::MetadataRequest;
+use kavka_protocol::messages::MetadataRequest;
 
 use crate::support::client::Client;
 use crate::support::node::{kavka_command, wait_until};

@@ -4,8 +4,8 @@
 use std::io::Write;
 use std::path::Path;
 
-use kavka::protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kavka::protocol::messages::{
+use kavka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kavka_protocol::messages::{
     DescribeConfigsRequest, MetadataRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use rustix::fs::{CWD, FileType, Mode, OFlags};

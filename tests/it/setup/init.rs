@@ -1,5 +1,5 @@
-//! `kavka init`: its files, its refusals, and clusters on loopback. `compat-tests/init` has those on several
-//! hosts, with stock clients.
+//! `kavka init`: its files, its refusals, and clusters on loopback. `compat-tests/security/secured-cluster`
+//! has those on several hosts, with stock clients.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -84,7 +84,7 @@ impl Desk {
 
     fn setting(&self, node: u32, key: &str) -> String {
         let path = self.path(&format!("c/node-{node}/server.properties"));
-        kavka::config::properties::read(&path).unwrap()[key].clone()
+        kavka_config::properties::read(&path).unwrap()[key].clone()
     }
 
     /// An entry of `--hosts`, whose four ports belong to this test.

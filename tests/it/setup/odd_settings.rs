@@ -1,7 +1,7 @@
 //! Settings with unusual values, and settings that differ between nodes.
 
-use kavka::protocol::messages::metadata_request::MetadataRequestTopic;
-use kavka::protocol::messages::{ApiVersionsRequest, MetadataRequest};
+use kavka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kavka_protocol::messages::{ApiVersionsRequest, MetadataRequest};
 
 use crate::setup::check::assert_check;
 use crate::setup::configs::{BROKER, SET, alter, altered};

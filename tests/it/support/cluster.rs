@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use kavka::protocol::messages::alter_partition_reassignments_request::{
+use kavka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use kavka::protocol::messages::metadata_response::MetadataResponsePartition;
-use kavka::protocol::messages::{
+use kavka_protocol::messages::metadata_response::MetadataResponsePartition;
+use kavka_protocol::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, DescribeQuorumRequest, MetadataRequest,
     create_topics_request, describe_quorum_request,
 };

@@ -65,7 +65,7 @@ pub fn is_test_alone() -> bool {
 
 /// Raises this process's limit of open files as far as it may, and returns it.
 pub fn open_files_max() -> u64 {
-    kavka::network::descriptors::raise_soft_limit().unwrap_or(u64::MAX)
+    kavka_network::descriptors::raise_soft_limit().unwrap_or(u64::MAX)
 }
 
 /// Whether a process may open so many files. If not, the calling test is named as skipped.

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use kavka::protocol::messages::{
+use kavka_protocol::messages::{
     CreateTopicsRequest, FetchRequest, InitProducerIdRequest, ProduceRequest, create_topics_request,
     fetch_request, produce_request,
 };
-use kavka::record::{BatchBuilder, BatchOptions, Batches, Record, records_of};
+use kavka_record::{BatchBuilder, BatchOptions, Batches, Record, records_of};
 
 use super::client::Client;
 
@@ -189,7 +189,7 @@ pub fn read_all(address: SocketAddr, topic: &str, partition: i32) -> Vec<Record>
         for batch in Batches::of_bytes(&bytes) {
             // What a client does: the last batch may be cut.
             let Ok((header, batch)) = batch else { break };
-            assert!(kavka::record::crc_is_valid(&batch));
+            assert!(kavka_record::crc_is_valid(&batch));
             let read = records_of(&batch).unwrap().map(|record| record.unwrap());
             records.extend(read.filter(|record| record.offset >= offset));
             assert_eq!(

@@ -1,10 +1,11 @@
-//! `kavka balance` and `kavka drain` on the disks of a broker. `compat-tests/balance` has whole clusters.
+//! `kavka balance` and `kavka drain` on the disks of a broker. `compat-tests/operations/balance` has whole
+//! clusters.
 
 use std::fs::{self, File};
 use std::process::Command;
 use std::time::Duration;
 
-use kavka::protocol::ErrorCode;
+use kavka_protocol::ErrorCode;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 

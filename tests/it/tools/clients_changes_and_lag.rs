@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use kavka::record::{BatchBuilder, BatchOptions};
+use kavka_record::{BatchBuilder, BatchOptions};
 use serde_json::{Value, json};
 
 use crate::mirror::status::console_page;

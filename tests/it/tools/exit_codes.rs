@@ -1,7 +1,7 @@
 //! The exit code of a tool tells a script whether its work is complete.
 
-use kavka::protocol::messages::{EndTxnRequest, InitProducerIdRequest, ProducerId, TransactionalId};
-use kavka::record::{BatchBuilder, BatchOptions};
+use kavka_protocol::messages::{EndTxnRequest, InitProducerIdRequest, ProducerId, TransactionalId};
+use kavka_record::{BatchBuilder, BatchOptions};
 use serde_json::{Value, json};
 
 use crate::support::client::Client;

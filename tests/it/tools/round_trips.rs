@@ -3,13 +3,13 @@
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
-use kavka::protocol::messages::streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
-use kavka::protocol::messages::{
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka_protocol::messages::streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
+use kavka_protocol::messages::{
     FindCoordinatorRequest, GroupId, InitProducerIdRequest, StreamsGroupHeartbeatRequest, TransactionalId,
 };
-use kavka::protocol::{ApiKey, StrBytes};
-use kavka::record::{BatchBuilder, BatchOptions};
+use kavka_protocol::{ApiKey, StrBytes};
+use kavka_record::{BatchBuilder, BatchOptions};
 
 use crate::support::client::Client;
 use crate::support::node::{Node, wait_until};

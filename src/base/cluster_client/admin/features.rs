@@ -31,7 +31,7 @@ impl Cluster {
         let mut updates: Vec<_> = levels.iter().collect();
         // The controller stops at the first update that fails. So the updates are sent in the order of Java's
         // client, which makes this tool report the same failure.
-        kavka_config::java_order::sort_as_java_hash_map(&mut updates, |(name, _)| name);
+        kavka_config::java::java_order::sort_as_java_hash_map(&mut updates, |(name, _)| name);
         let request = |_| {
             let updates = updates.iter().map(|(name, level)| {
                 FeatureUpdateKey::default()

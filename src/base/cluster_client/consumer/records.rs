@@ -18,11 +18,9 @@ use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_record::compression::decompress;
 use kavka_record::control_record::{ControlRecordType, control_type_of};
-use kavka_record::record::{parse_record, record_timestamp};
-use kavka_record::record_batch::check_crc;
 use kavka_record::{
     BatchBuilder, BatchHeader, BatchOptions, Batches, NO_PARTITION_LEADER_EPOCH, RECORD_BATCH_OVERHEAD,
-    RawRecord, RecordError, TimestampType, records_of_bounded,
+    RawRecord, RecordError, TimestampType, check_crc, parse_record, record_timestamp, records_of_bounded,
 };
 
 /// A batch is inflated as a whole, and a few kilobytes can inflate to gigabytes. Producers begin a new batch

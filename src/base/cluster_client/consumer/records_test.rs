@@ -1,6 +1,7 @@
 use super::*;
+use kavka_record::compression::Compression;
 use kavka_record::control_record::control_batch;
-use kavka_record::{Compression, empty_batch};
+use kavka_record::empty_batch;
 
 pub(in crate::consumer) fn batch(offsets: &[i64], change: impl FnOnce(&mut BatchOptions)) -> Bytes {
     let mut options = BatchOptions {

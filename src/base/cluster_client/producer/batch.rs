@@ -5,10 +5,10 @@ use std::mem::take;
 use bytes::Bytes;
 
 use super::ProducerSettings;
-use kavka_record::batch_builder::finish;
+use kavka_record::compression::Compression;
 use kavka_record::varint::{put_varlong, size_of_varlong};
 use kavka_record::{
-    BatchBuilder, BatchHeader, BatchOptions, Compression, RECORD_BATCH_OVERHEAD, RawRecord, RecordError,
+    BatchBuilder, BatchHeader, BatchOptions, RECORD_BATCH_OVERHEAD, RawRecord, RecordError, finish_batch,
     records_of,
 };
 
@@ -154,16 +154,16 @@ impl Batch {
         };
         if let Some(mut builder) = self.builder.take() {
             self.bytes = match builder.options().compression {
-                // `finish` writes the header and computes the checksum. With the numbers in place from the
-                // start, it need not run again below.
-                Compression::None => finish(numbered(builder.header()?), take(builder.bytes()))?,
+                // `finish_batch` writes the header and computes the checksum. With the numbers in place from
+                // the start, it need not run again below.
+                Compression::None => finish_batch(numbered(builder.header()?), take(builder.bytes()))?,
                 _ => builder.build()?,
             };
         }
         let header = BatchHeader::parse(&self.bytes)?;
         // The numbers are missing in a batch that was just compressed, and outdated after a new epoch.
         if numbered(header) != header {
-            self.bytes = finish(numbered(header), take(&mut self.bytes).into())?;
+            self.bytes = finish_batch(numbered(header), take(&mut self.bytes).into())?;
         }
         Ok(self.bytes.clone())
     }

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use crate::Properties;
 use kavka_config::ConfigError;
-use kavka_record::Compression;
+use kavka_record::compression::Compression;
 
 /// A broker recognizes a repeated batch only among a producer's last five.
 const IDEMPOTENT_IN_FLIGHT_MAX: usize = 5;

@@ -8,8 +8,9 @@ use super::file::{MECHANISMS, fault_of_prefix};
 use super::is_same;
 use crate::authorizer_config::{self, ALLOW_EVERYONE, CLASS_NAME};
 use crate::definition::ConfigDefinition;
+use crate::listeners::Endpoint;
 use crate::support::base_key;
-use crate::{ConfigError, Endpoint, KafkaConfig, ListenerSettings};
+use crate::{ConfigError, KafkaConfig, ListenerSettings};
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
 const JAAS_LINE: &str = "sasl.jaas.config";

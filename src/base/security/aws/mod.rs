@@ -9,5 +9,4 @@ pub mod environment;
 pub mod profile;
 pub(crate) mod signature;
 
-#[doc(hidden)]
 pub use credentials::is_safe_for_token;

@@ -54,7 +54,6 @@ pub trait ServerExchange: Send {
     }
 
     /// Why the login has failed, if the client is told something vaguer.
-    #[doc(hidden)]
     fn cause_of_refusal(&self) -> Option<&str> {
         None
     }
@@ -72,6 +71,5 @@ pub trait ClientExchange: Send {
     fn step(&mut self, challenge: &[u8], now_ms: i64) -> Result<Option<Vec<u8>>, SaslError>;
 
     /// Is told that the server has answered the last token with an error. It must not block.
-    #[doc(hidden)]
     fn on_refusal(&mut self, _now_ms: i64) {}
 }

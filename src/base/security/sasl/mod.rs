@@ -15,7 +15,6 @@ pub mod scram;
 mod settings;
 mod token_secret;
 
-#[doc(hidden)]
 pub use msk::is_msk_login;
 pub use password::secrets_are_equal;
 pub use settings::{

@@ -27,7 +27,8 @@ use super::replacement::ReplacementRules;
 use super::store::{FileStamps, StoreSettings, Stores};
 use super::trust;
 use crate::{Principal, Socket};
-use kavka_config::{ConfigError, KafkaConfig, ListenerSettings, SecurityProtocol};
+use kavka_config::listeners::SecurityProtocol;
+use kavka_config::{ConfigError, KafkaConfig, ListenerSettings};
 use kavka_telemetry::{info, warn};
 
 /// Files that were refused are tried again after this many looks, because a certificate may become valid.
@@ -63,7 +64,6 @@ impl TlsClient {
     }
 
     /// Returns a client that reads its stores again when their files have changed.
-    #[doc(hidden)]
     pub fn following_files(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
         let stores = StoreSettings::new(settings)?;
         let followed = FollowedStores {
@@ -290,7 +290,6 @@ impl ListenerTls {
 
     /// A client's alert does not say what it dislikes about a certificate. This is the likeliest cause, or
     /// `None` if the error is not about the listener's certificate.
-    #[doc(hidden)]
     pub fn why_clients_may_refuse(&self, error: &HandshakeError) -> Option<String> {
         let is_alert = matches!(error, HandshakeError::Refused(rustls::Error::AlertReceived(_)));
         (is_alert || self.certificate_end().is_none()).then(|| self.doubt.lock().clone())

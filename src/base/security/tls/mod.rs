@@ -58,6 +58,4 @@ pub use listener::{ListenerTls, TlsClient};
 pub use node::NodeTls;
 pub use options::{crypto_provider, lacking_suites};
 pub(crate) use principal_mapper::pattern_warnings;
-pub use session::TlsSession;
-pub use store::pem_private_key;
 pub use writer::RecordWriter;

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-use super::TlsSession;
 use super::record::{APPLICATION_DATA, CONTENT_BYTES_MAX, RECORD_BYTES_MAX};
+use crate::tls::session::TlsSession;
 use kavka_io::platform;
 
 /// This many records leave by one call. They fit the processor's cache, and a slow reader holds no more.

@@ -25,8 +25,7 @@ use kavka_protocol::messages::{CreateTopicsRequest, TopicName};
 use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_record::effort::{Allowance, Effort, EffortMeter};
 use kavka_record::reader::RecordReader;
-use kavka_record::record_batch::check_crc;
-use kavka_record::{BatchBuilder, BatchOptions, HeaderRef, RecordError};
+use kavka_record::{BatchBuilder, BatchOptions, HeaderRef, RecordError, check_crc};
 use kavka_replica::TopicIdPartition;
 use kavka_telemetry::{info, warn};
 

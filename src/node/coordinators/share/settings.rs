@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::window::Rules;
+use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::KafkaConfig;
 use kavka_config::value::duration_seconds;
 use kavka_log::FetchIsolation;
-use kavka_metadata::{ConfigResource, ConfigResourceType, MetadataImage};
+use kavka_metadata::MetadataImage;
 use kavka_replica::OffsetSpec;
 
 const SHARE_VERSION: &str = "share.version";

@@ -14,8 +14,8 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use uuid::Uuid;
 
-use super::TopicPartition;
 use super::leader_epoch_cache::EpochEntry;
+use kavka_concepts::TopicPartition;
 use kavka_concepts::ids::uuid_text;
 
 pub const RECOVERY_POINT_CHECKPOINT: &str = "recovery-point-offset-checkpoint";

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::TopicPartition;
 use super::validator::ValidationError;
+use kavka_concepts::TopicPartition;
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LogError {

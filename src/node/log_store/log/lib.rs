@@ -25,7 +25,8 @@
 //! - The *inventory* is a file of the folder that lists the flushed segments and epochs, with a checksum.
 //! - The *journal of a log directory* is a file with the newest bytes of the logs that this broker leads.
 //!   `unified_log/durable/` explains it, with the *journal mark* and a log's *durable end*.
-//! - The *commit epoch* is the name of a file of the folder. It tells which of two forked logs is right.
+//! - The *commit epoch* is a leader epoch that tells which of two forked logs is right. The name of an empty
+//!   file in the log's folder holds it.
 //! - The *boot marker* is a file in each log directory with the id of the machine's boot. The directory is
 //!   *intact* if a start finds the present id there: the page cache has kept even the unflushed records.
 //! - A batch is *sound* if its checksum is right, its offsets lie between those of its neighbours, and its
@@ -52,15 +53,11 @@ mod types;
 mod unified_log;
 
 pub use cleaner::LogCleanerConfig;
-#[doc(hidden)]
 pub use copied_batches::CopiedBatches;
-#[doc(hidden)]
 pub use dirs::context::overrule_config;
 pub use dirs::folder::{Folder, FolderKind};
 pub use dirs::reserve::ReserveUse;
 pub use error::LogError;
-pub use kavka_concepts::TopicPartition;
-pub use kavka_config::LogConfig;
 pub use manager::background::BackgroundIntervals;
 pub use manager::description::{LogDescription, LogDirContent, LogDirDescription};
 pub use manager::metrics::label_of;
@@ -80,11 +77,8 @@ pub use types::{
 };
 pub use unified_log::append::ValidatedAppend;
 pub use unified_log::copy::{SegmentCopy, SegmentIndexes};
-#[doc(hidden)]
 pub use unified_log::durable::DurableEndListener;
-#[doc(hidden)]
-pub use unified_log::marked::CopyError;
-#[doc(hidden)]
+pub use unified_log::marked::CopyAppendError;
 pub use unified_log::preparation::PlannedAppend;
 pub use unified_log::retention::Retention;
 pub use unified_log::scrub::ScrubStats;

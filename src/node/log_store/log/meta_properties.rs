@@ -11,12 +11,9 @@ use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
 
+use kavka_concepts::ids::{generate_directory_id, is_reserved_directory_id, uuid_text};
+use kavka_concepts::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
 use kavka_io::disk::Disk;
-
-pub use kavka_concepts::ids::{
-    generate_directory_id, is_reserved_directory_id, parse_directory_id, uuid_text as directory_id_text,
-};
-pub use kavka_concepts::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
 
 /// The folder of the metadata log.
 pub const CLUSTER_METADATA_DIR_NAME: &str = "__cluster_metadata-0";
@@ -60,11 +57,11 @@ pub enum MetaPropertiesError {
         expected: i32,
         found: i32,
     },
-    #[error("Invalid reserved directory ID {} found in {}", directory_id_text(*id), path.display())]
+    #[error("Invalid reserved directory ID {} found in {}", uuid_text(*id), path.display())]
     ReservedDirectoryId { path: PathBuf, id: Uuid },
     #[error(
         "Duplicate directory ID {} found. It was the ID of {}, but also of {}",
-        directory_id_text(*id), first.display(), second.display()
+        uuid_text(*id), first.display(), second.display()
     )]
     DuplicateDirectoryId {
         id: Uuid,

@@ -1,4 +1,5 @@
 use super::*;
+use kavka_concepts::ids::parse_directory_id;
 use kavka_io::sim_disk::SimDisk;
 
 const GOLDEN: &str = "#\n#Sun Nov 29 17:38:48 UTC 2026\nnode.id=1\ndirectory.id=R_4kD0nNTvmfbxxnGOP9EQ\nversion=1\n\
@@ -31,7 +32,7 @@ fn kafkas_file_parsed_and_written_back_is_the_same() {
     assert_eq!(properties.cluster_id, "4L6g3nShT-eMCtK--X86sw");
     assert_eq!(properties.node_id, 1);
     assert_eq!(
-        directory_id_text(properties.directory_id.unwrap()),
+        uuid_text(properties.directory_id.unwrap()),
         "R_4kD0nNTvmfbxxnGOP9EQ"
     );
     assert_eq!(MetaProperties::parse(&properties.to_text()).unwrap(), properties);
@@ -95,9 +96,9 @@ fn generated_ids_are_neither_reserved_nor_look_like_options() {
     // The first two bytes 0xF8.. give a text that starts with '-'.
     let mut numbers = [0xF8_u128 << 120, u128::MAX >> 8].into_iter();
     let id = generate_directory_id(|| numbers.next().unwrap());
-    assert!(!directory_id_text(id).starts_with('-'));
+    assert!(!uuid_text(id).starts_with('-'));
     assert_eq!(numbers.next(), None, "the first was thrown away");
-    assert_eq!(parse_directory_id(&directory_id_text(id)), Some(id));
+    assert_eq!(parse_directory_id(&uuid_text(id)), Some(id));
 }
 
 fn node_dirs() -> Vec<PathBuf> {
@@ -223,7 +224,7 @@ fn directory_of_a_broker_that_was_migrated_from_zookeeper_opens_unchanged() {
     disk.write_atomically(path, old.as_bytes()).unwrap();
     let identities = open_node(&disk).unwrap();
     assert_eq!(
-        directory_id_text(identities.metadata_directory_id),
+        uuid_text(identities.metadata_directory_id),
         "R_4kD0nNTvmfbxxnGOP9EQ"
     );
     assert_eq!(String::from_utf8_lossy(&disk.read(path).unwrap()), old);

@@ -250,7 +250,6 @@ pub fn save_as_stray(disk: &dyn Disk, dir: &Path, label: impl Display) -> MoveRe
     mover.sync(dir).map(|()| saved)
 }
 
-#[doc(hidden)]
 pub fn stray_path(dir: &Path, label: impl Display) -> PathBuf {
     dir.join(format!("{CLUSTER_METADATA_DIR_NAME}.{label}-stray"))
 }

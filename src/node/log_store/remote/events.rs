@@ -5,7 +5,7 @@ use uuid::Uuid;
 
 use super::{RemoteSegment, SegmentState};
 use kavka_collections::stable_sort::StableSort;
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 use kavka_log::leader_epoch_cache::EpochEntry;
 use kavka_protocol::murmur2::partition_of_key;
 use kavka_protocol::records::storage::remote_log_segment_metadata_record as announcement;

@@ -15,9 +15,8 @@ use super::segment::epoch_at;
 use super::{RemoteSegment, SegmentState};
 use kavka_config::tiering::TierPolicy;
 use kavka_io::switches::{Rule, is_off};
-pub use kavka_log::Retention;
 use kavka_log::leader_epoch_cache::EpochEntry;
-use kavka_log::{LocalSegment, LogOutline, is_misdated};
+use kavka_log::{LocalSegment, LogOutline, Retention, is_misdated};
 
 /// A tiered partition as one of its replicas sees it. The catalog must have been read to its end.
 #[derive(Debug, Clone, Copy)]

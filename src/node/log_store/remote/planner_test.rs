@@ -6,7 +6,7 @@ use super::*;
 use crate::catalog::Catalog;
 use crate::events::Event;
 use SegmentState::{CopyFinished, CopyStarted, DeleteFinished, DeleteStarted};
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 
 const FOREVER: Retention = Retention { ms: -1, bytes: -1 };
 const AT_ONCE: TierPolicy = TierPolicy {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use uuid::Uuid;
 
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 use kavka_log::leader_epoch_cache::EpochEntry;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -28,18 +28,8 @@ pub mod settings;
 pub mod state;
 pub mod topic_admin;
 
-// The public paths of these modules leave out the folder, as in `controller::brokers`.
-pub use nodes::{brokers, controllers, directories, heartbeats};
-pub use partitions::{elections, partition_change};
-pub use runtime::{activation, context, service, worker};
-pub use security::{acls, delegation_tokens};
-pub use settings::{configs, features};
-pub use topic_admin::{colliding_names, placement, topic_name, topics};
-
 pub use nodes::liveness::HeartbeatConnection;
-#[doc(no_inline)]
 pub use runtime::context::ControllerContext;
-#[doc(no_inline)]
 pub use runtime::service::{ControllerLog, ControllerService, ControllerServiceConfig};
 
 #[cfg(test)]

@@ -8,13 +8,14 @@ use fastrand::Rng;
 use super::state::{ControllerResult, ControllerState};
 use super::test_support::*;
 use kavka_metadata::image_records::image_to_records;
-use kavka_metadata::partition::directory_id;
-use kavka_metadata::{LeaderRecoveryState, MetadataDelta, MetadataImage};
+use kavka_metadata::partition::{LeaderRecoveryState, directory_id};
+use kavka_metadata::{MetadataDelta, MetadataImage};
 use kavka_protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
 use kavka_protocol::messages::{
     AssignReplicasToDirsRequest, BrokerId, DeleteTopicsRequest, ElectLeadersRequest, TopicName,
 };
-use kavka_raft::{CommittedBatch, VersionedRecord};
+use kavka_protocol::records::VersionedRecord;
+use kavka_raft::CommittedBatch;
 use kavka_test_support::seeds::run_seeds;
 
 #[test]

@@ -11,16 +11,15 @@ use std::sync::Arc;
 use super::nodes::heartbeats::{BrokerIdAndEpoch, Heartbeats};
 use super::partitions::log_reports::LogReports;
 use super::topic_admin::colliding_names::CollidingNames;
-use super::topic_admin::placement::ControllerRandom;
+use kavka_concepts::metadata_version::MetadataVersion;
+use kavka_concepts::{ConfigResource, ConfigResourceType, ControllerRandom};
 use kavka_config::{KafkaConfig, dynamic_config};
 use kavka_io::clock::MonotonicMs;
-use kavka_metadata::{
-    BrokerRegistration, ConfigResource, ConfigResourceType, MetadataDelta, MetadataImage, MetadataProvenance,
-    MetadataVersion, ReplayError,
-};
+use kavka_metadata::{BrokerRegistration, MetadataDelta, MetadataImage, MetadataProvenance, ReplayError};
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::MetadataRecord;
 use kavka_protocol::{ApiError, ErrorCode};
-use kavka_raft::{CommittedBatch, VersionedRecord};
+use kavka_raft::CommittedBatch;
 use kavka_telemetry::error;
 
 /// Kafka's limit on the records of one atomic batch.

@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::runtime::context::ControllerContext;
 use super::state::{ControllerResult, ControllerState, ControllerStateConfig, Inputs};
 use kavka_config::KafkaConfig;
-use kavka_metadata::PartitionRegistration;
+use kavka_metadata::partition::PartitionRegistration;
 use kavka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
@@ -26,9 +26,9 @@ use kavka_protocol::messages::{
     BrokerHeartbeatResponse, BrokerId, BrokerRegistrationRequest, CreateTopicsRequest, CreateTopicsResponse,
     TopicName,
 };
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord};
 use kavka_protocol::{ApiError, StrBytes};
-use kavka_raft::VersionedRecord;
 
 pub const CLUSTER_ID: &str = "test-cluster";
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::image::ReplayError;
-use super::shared_map::SharedMap;
+use kavka_collections::shared_map::SharedMap;
 use kavka_protocol::records::metadata::{AccessControlEntryRecord, RemoveAccessControlEntryRecord};
 use kavka_security::acl::{AccessControlEntry, AclIndex};
 

@@ -39,12 +39,10 @@ impl MetadataCache {
     }
 
     /// The image by which clients are told of brokers and leaders. Nothing else may be decided by it.
-    #[doc(hidden)]
     pub fn for_clients(&self) -> Arc<MetadataImage> {
         self.current_hearsay().unwrap_or_else(|| self.image())
     }
 
-    #[doc(hidden)]
     pub fn has_hearsay(&self) -> bool {
         self.current_hearsay().is_some()
     }

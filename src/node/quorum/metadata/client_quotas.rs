@@ -7,12 +7,11 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-use super::shared_map::SharedMap;
+use kavka_collections::shared_map::SharedMap;
+use kavka_concepts::client_quotas::{CONNECTION_CREATION_RATE, ClientQuotaEntity, IP};
 use kavka_protocol::StrBytes;
 use kavka_protocol::records::metadata::ClientQuotaRecord;
 use kavka_protocol::records::metadata::client_quota_record::EntityData;
-
-pub use kavka_concepts::client_quotas::*;
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ClientQuotasImage {

@@ -6,17 +6,16 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::image::ReplayError;
-use super::metadata_version::MetadataVersion;
 use super::partition::directory_id;
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
+use kavka_concepts::feature_table::VersionRange;
+use kavka_concepts::metadata_version::MetadataVersion;
 use kavka_protocol::StrBytes;
 use kavka_protocol::records::metadata::register_broker_record::{BrokerEndpoint, BrokerFeature};
 use kavka_protocol::records::metadata::register_controller_record::{ControllerEndpoint, ControllerFeature};
 use kavka_protocol::records::metadata::{
     BrokerRegistrationChangeRecord, RegisterBrokerRecord, RegisterControllerRecord,
 };
-
-pub use kavka_concepts::feature_table::VersionRange;
 
 /// One advertised listener.
 #[derive(Debug, Clone, PartialEq, Eq)]

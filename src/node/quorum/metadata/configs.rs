@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::shared_map::SharedMap;
+use kavka_collections::shared_map::SharedMap;
+use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_protocol::records::metadata::ConfigRecord;
-
-pub use kavka_concepts::{ConfigResource, ConfigResourceType};
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ConfigsImage {

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use super::shared_map::SharedMap;
+use kavka_collections::shared_map::SharedMap;
+use kavka_concepts::DelegationToken;
 use kavka_protocol::StrBytes;
 use kavka_protocol::records::metadata::{DelegationTokenRecord, RemoveDelegationTokenRecord};
-
-pub use kavka_concepts::DelegationToken;
 
 /// Returns the type and the name.
 pub fn split_principal(principal: &str) -> (StrBytes, StrBytes) {

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::cluster::{BrokerRegistration, ControllerRegistration, RegistrationChange};
-use super::configs::ConfigResource;
 use super::image::{MetadataImage, MetadataProvenance, ReplayError};
 use super::partition::PartitionRegistration;
 use super::topics::TopicImage;
+use kavka_concepts::ConfigResource;
 use kavka_protocol::records::metadata::{
     BrokerRegistrationChangeRecord, ClearElrRecord, MetadataRecord, PartitionChangeRecord,
     RegisterBrokerRecord, TopicRecord,

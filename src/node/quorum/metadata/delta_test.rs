@@ -4,7 +4,8 @@ use uuid::Uuid;
 
 use super::MetadataDelta;
 use crate::partition::directory_id;
-use crate::{ConfigResource, MetadataImage, MetadataProvenance, ReplayError};
+use crate::{MetadataImage, MetadataProvenance, ReplayError};
+use kavka_concepts::ConfigResource;
 use kavka_protocol::StrBytes;
 use kavka_protocol::records::metadata::{
     BrokerRegistrationChangeRecord, ClearElrRecord, ConfigRecord, FenceBrokerRecord, MetadataRecord,

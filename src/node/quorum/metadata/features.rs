@@ -5,8 +5,7 @@
 
 use std::collections::BTreeMap;
 
-pub use super::feature_table::SUPPORTED_FEATURES;
-use super::metadata_version::{ELIGIBLE_LEADER_REPLICAS_VERSION, KRAFT_VERSION, MetadataVersion};
+use kavka_concepts::metadata_version::{ELIGIBLE_LEADER_REPLICAS_VERSION, KRAFT_VERSION, MetadataVersion};
 use kavka_protocol::records::metadata::FeatureLevelRecord;
 
 /// All finalized features.

@@ -11,7 +11,8 @@ use serde_json::Value;
 use super::batch_loader::BatchLoader;
 use super::image_records::image_to_records;
 use super::test_support::*;
-use super::{ConfigResource, ConfigResourceType, MetadataDelta, MetadataImage, MetadataProvenance};
+use super::{MetadataDelta, MetadataImage, MetadataProvenance};
+use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_protocol::records::metadata::MetadataRecord;
 use kavka_record::{Batches, records_of};
 

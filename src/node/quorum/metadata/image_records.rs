@@ -3,6 +3,7 @@
 //! Pure. Everything in the image is written, including the parts that kavka does not act on.
 
 use kavka_protocol::StrBytes;
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::{
     AccessControlEntryRecord, ConfigRecord, FeatureLevelRecord, ProducerIdsRecord, TopicRecord,
     UserScramCredentialRecord,
@@ -15,10 +16,9 @@ use super::configs::ConfigsImage;
 use super::delegation_tokens::DelegationTokensImage;
 use super::features::FeaturesImage;
 use super::image::MetadataImage;
-use super::metadata_version::MetadataVersion;
 use super::scram::ScramImage;
 use super::topics::TopicsImage;
-pub use kavka_raft::VersionedRecord;
+use kavka_concepts::metadata_version::MetadataVersion;
 
 /// A `VersionedRecord` is a record and the version in which it is encoded. Most records have this one.
 const FIRST_VERSION: i16 = 0;

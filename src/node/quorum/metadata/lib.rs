@@ -20,58 +20,34 @@
 
 pub mod acls;
 pub mod batch_loader;
-pub mod cache;
+mod cache;
 pub mod client_quotas;
-pub mod cluster;
-pub mod configs;
+mod cluster;
+mod configs;
 pub mod credentials;
 pub mod delegation_tokens;
-pub mod delta;
-pub mod feature_table {
-    //! The features and their levels.
-    pub use kavka_concepts::feature_table::*;
-}
-pub mod features;
-#[doc(hidden)]
+mod delta;
+mod features;
 pub mod hearsay;
-pub mod image;
+mod image;
 pub mod image_records;
 pub mod lifecycle;
-pub mod loader;
-pub mod metadata_version {
-    //! The levels of `metadata.version`.
-    pub use kavka_concepts::metadata_version::*;
-}
-#[doc(hidden)]
+mod loader;
 pub mod notes;
 pub mod partition;
 pub mod producer_ids;
-pub mod publisher;
-#[doc(hidden)]
+mod publisher;
 pub mod retention_of_brokers;
 pub mod scram;
-pub mod shared_map {
-    //! The map that images are made of.
-    pub use kavka_collections::shared_map::SharedMap;
-}
-pub mod topics;
-
-// The public paths of these modules do not contain `lifecycle`, which is private to the crate.
-pub use lifecycle::{broker_lifecycle, broker_lifecycle_manager, heartbeat_channel};
+mod topics;
 
 pub use cache::MetadataCache;
-pub use cluster::{BrokerRegistration, ClusterImage, ControllerRegistration, Endpoint, VersionRange};
-pub use configs::{ConfigResource, ConfigResourceType, ConfigsImage};
+pub use cluster::{BrokerRegistration, ClusterImage, ControllerRegistration, Endpoint};
+pub use configs::ConfigsImage;
 pub use delta::{LocalReplicaChanges, MetadataDelta, PartitionInfo, TopicsDelta};
 pub use features::FeaturesImage;
 pub use image::{MetadataImage, MetadataProvenance, ReplayError};
-#[doc(no_inline)]
-pub use lifecycle::broker_lifecycle::{BrokerLifecycleConfig, BrokerState};
-#[doc(no_inline)]
-pub use lifecycle::broker_lifecycle_manager::{BrokerLifecycleManager, LifecycleChannel};
-pub use loader::{MetadataLoader, MetadataLoaderConfig};
-pub use metadata_version::MetadataVersion;
-pub use partition::{LeaderRecoveryState, NO_LEADER, PartitionRegistration};
+pub use loader::{LoaderLog, MetadataLoader, MetadataLoaderConfig};
 pub use publisher::MetadataPublisher;
 pub use topics::{TopicImage, TopicsImage};
 

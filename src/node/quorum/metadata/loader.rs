@@ -21,9 +21,9 @@ use super::partition::NO_LEADER;
 use super::publisher::MetadataPublisher;
 use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::threads::{self, Thread, Worker};
+use kavka_protocol::records::VersionedRecord;
 use kavka_raft::{
     CommittedBatch, LeaderAndEpoch, OffsetAndEpoch, RaftClient, RaftError, RaftListener, SnapshotContents,
-    VersionedRecord,
 };
 use kavka_telemetry::{debug, error, info};
 

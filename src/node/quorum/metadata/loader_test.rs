@@ -6,13 +6,11 @@ use super::{LoaderLog, MetadataLoader, MetadataLoaderConfig};
 use crate::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
 use kavka_io::clock::SystemClock;
 use kavka_protocol::StrBytes;
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::{
     BeginTransactionRecord, EndTransactionRecord, FeatureLevelRecord, MetadataRecord, NoOpRecord,
 };
-use kavka_raft::{
-    CommittedBatch, LeaderAndEpoch, OffsetAndEpoch, RaftError, RaftListener, SnapshotContents,
-    VersionedRecord,
-};
+use kavka_raft::{CommittedBatch, LeaderAndEpoch, OffsetAndEpoch, RaftError, RaftListener, SnapshotContents};
 
 /// High watermark as the test sets it, and the snapshots that were asked for.
 #[derive(Default)]

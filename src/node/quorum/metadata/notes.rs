@@ -9,11 +9,12 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use crate::{ConfigResource, MetadataImage};
+use crate::MetadataImage;
+use kavka_concepts::ConfigResource;
 use kavka_config::KafkaConfig;
 use kavka_protocol::StrBytes;
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::ConfigRecord;
-use kavka_raft::VersionedRecord;
 
 pub const REPLICATION_FACTOR: &str = "default.replication.factor";
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";

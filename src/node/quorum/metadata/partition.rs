@@ -6,7 +6,7 @@
 use uuid::Uuid;
 
 use super::image::ReplayError;
-use super::metadata_version::MetadataVersion;
+use kavka_concepts::metadata_version::MetadataVersion;
 use kavka_protocol::records::metadata::{PartitionChangeRecord, PartitionRecord};
 
 pub const NO_LEADER: i32 = -1;
@@ -73,7 +73,6 @@ pub struct PartitionRegistration {
 }
 
 /// True if the replicas that a reassignment keeps are in sync, as far as its end needs that.
-#[doc(hidden)]
 pub fn is_reassignment_due(replicas: &[i32], isr: &[i32], adding: &[i32], removing: &[i32]) -> bool {
     let mut staying = replicas.iter().filter(|id| !removing.contains(id));
     let is_in_sync = |id: &i32| isr.contains(id) && !removing.contains(id);

@@ -20,6 +20,5 @@ pub trait MetadataPublisher: Send + Sync + 'static {
 
     /// Other brokers say that the `followers` of `outdated` are in a later leader epoch than the image has.
     /// This is called on the `control` runtime, and must not block.
-    #[doc(hidden)]
     fn on_hearsay(&self, _outdated: &LocalReplicaChanges) {}
 }

@@ -3,8 +3,9 @@
 //! Followers delete what their leader has deleted. So one broker with a shorter retention takes the records
 //! from all replicas of the partitions that it leads.
 
+use crate::MetadataImage;
 use crate::notes::{self, CLEANUP_POLICY, RETENTION_BYTES, RETENTION_MS};
-use crate::{ConfigResource, MetadataImage};
+use kavka_concepts::ConfigResource;
 use kavka_config::KafkaConfig;
 
 const DEFAULT_RETENTION_MS: i64 = 7 * 24 * 3_600_000;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::shared_map::SharedMap;
+use kavka_collections::shared_map::SharedMap;
 use kavka_protocol::records::metadata::{RemoveUserScramCredentialRecord, UserScramCredentialRecord};
 use kavka_security::sasl::scram::{ScramCredential, ScramMechanism};
 

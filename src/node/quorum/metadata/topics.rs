@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::image::ReplayError;
 use super::partition::PartitionRegistration;
-use super::shared_map::SharedMap;
+use kavka_collections::shared_map::SharedMap;
 use kavka_collections::stable_sort::StableSort;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::{RaftEndpoint, ReplicaKey, VoterNode, VoterSet};
-use kavka_config::KafkaConfig;
-use kavka_log::LogConfig;
+use kavka_config::{KafkaConfig, LogConfig};
 
 #[derive(Debug, Clone)]
 pub struct RaftConfig {

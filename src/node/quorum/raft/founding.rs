@@ -6,7 +6,7 @@
 //! and founding cannot make a second quorum.
 
 use super::ReplicaKey;
-use super::rpc::RaftRequest;
+use crate::machine::rpc::RaftRequest;
 
 /// What a controller says about itself to the first controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

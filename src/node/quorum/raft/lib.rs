@@ -18,27 +18,20 @@
 
 mod config;
 mod error;
-mod files;
+pub mod files;
 pub mod founding;
 mod listener;
-mod machine;
+pub mod machine;
 mod network;
 mod runtime;
 #[cfg(any(test, feature = "testing"))]
 pub mod test_support;
 mod types;
 
-// Other code reaches these modules as `raft::storage` and `raft::rpc`.
-pub use files::storage;
-pub use machine::rpc;
-// `raft::Endpoint` is a second public name of `RaftEndpoint`.
-pub use types::RaftEndpoint as Endpoint;
-
 #[cfg(any(test, feature = "testing"))]
 pub use config::PlantedBug;
 pub use config::{RaftConfig, metadata_log_config};
 pub use error::RaftError;
-#[doc(hidden)]
 pub use files::inspection::open_metadata_log;
 pub use files::quorum_state_file::QUORUM_STATE_FILE_NAME;
 pub use listener::{CommittedBatch, RaftListener, SnapshotContents};
@@ -49,7 +42,7 @@ pub use runtime::driver::RaftDriver;
 pub use runtime::status::QuorumContact;
 pub use types::{
     BOOTSTRAP_SNAPSHOT_ID, CLUSTER_METADATA_TOPIC_ID, CLUSTER_METADATA_TOPIC_NAME, LeaderAndEpoch,
-    MAX_KRAFT_VERSION, MIN_KRAFT_VERSION, OffsetAndEpoch, RaftEndpoint, VersionedRecord,
+    MAX_KRAFT_VERSION, MIN_KRAFT_VERSION, OffsetAndEpoch, RaftEndpoint,
 };
 
 pub use kavka_protocol::records::metadata::MetadataRecord;

@@ -14,11 +14,13 @@ use crate::machine::rpc::{FetchContent, MetadataFetch, RaftRequest, RaftResponse
 use crate::*;
 use kavka_client::Connector;
 use kavka_concepts::clocks::NodeClock;
+use kavka_config::LogConfig;
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::SimDisk;
-use kavka_log::{LogConfig, LogManager, LogManagerConfig, UnifiedLog};
+use kavka_log::{LogManager, LogManagerConfig, UnifiedLog};
 use kavka_protocol::ErrorCode;
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, NoOpRecord};
 
 pub(crate) const DIRECTORY: Uuid = Uuid::from_u128(0xd1);

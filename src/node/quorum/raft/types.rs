@@ -6,8 +6,6 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-pub use kavka_protocol::records::VersionedRecord;
-
 /// The topic that holds the cluster's metadata. It has one partition.
 pub const CLUSTER_METADATA_TOPIC_NAME: &str = "__cluster_metadata";
 

@@ -18,12 +18,13 @@ use crate::throttle::ReplicationThrottle;
 use crate::tiering::Tiering;
 use crate::{PartitionKey, ReplicaError, ReplicaManagerConfig};
 use kavka_concepts::copy_append::MARK_KEY;
+use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_config::KafkaConfig;
-pub use kavka_config::support::RACK_AWARE_SELECTOR;
+use kavka_config::support::RACK_AWARE_SELECTOR;
 use kavka_io::clock::{Clock, MonotonicMs};
-use kavka_log::{LogManager, TopicPartition};
+use kavka_log::LogManager;
+use kavka_metadata::MetadataCache;
 use kavka_metadata::lifecycle::log_report_board::LogReportBoard;
-use kavka_metadata::{ConfigResource, MetadataCache};
 
 const DEFAULT_SESSION_TIMEOUT_MS: i64 = 9_000;
 

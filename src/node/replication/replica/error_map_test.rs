@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::*;
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 
 fn reason() -> String {
     String::from("why")

@@ -31,17 +31,17 @@
 
 pub mod broker_producer;
 mod context;
-pub mod error;
+mod error;
 pub mod error_map;
-pub mod fetch;
+mod fetch;
 pub mod fetcher;
 pub(crate) mod hosting;
 pub(crate) mod isr;
 pub(crate) mod leaderless;
 pub mod log_dirs;
 mod metrics;
-pub mod partition;
-pub mod producer_ids;
+mod partition;
+mod producer_ids;
 mod replication;
 pub mod sessions;
 #[cfg(test)]
@@ -53,47 +53,23 @@ pub mod tiering;
 mod troubles;
 pub mod waiting;
 
-// The public paths of these modules leave out the folder, as in `replica::replica_manager`.
-pub use hosting::replica_manager;
-pub use isr::replica_state;
-pub use log_dirs::{alter_log_dirs, directory_assignments, disk_gate};
-pub use sessions::{fetch_session, fetch_session_cache};
-pub use waiting::{delayed_delete_records, delayed_fetch, delayed_produce, purgatory};
-
-pub use context::{RACK_AWARE_SELECTOR, ReplicationConfig};
+pub use context::ReplicationConfig;
 pub use error::ReplicaError;
-pub use fetch::{
-    AbortedTransaction, DivergingEpoch, FetchIsolation, FetchParams, FetchPartition, FetchPartitionData,
-    FetchResult, OffsetResult, OffsetSpec,
-};
-#[doc(no_inline)]
+pub use fetch::{DivergingEpoch, FetchParams, FetchPartition, FetchPartitionData, OffsetResult, OffsetSpec};
 pub use hosting::replica_manager::{ReplicaManager, ReplicaManagerConfig, TopicLogConfig};
-#[doc(no_inline)]
-pub use log_dirs::alter_log_dirs::AlterLogDirError;
-#[doc(no_inline)]
-pub use log_dirs::directory_assignments::{DirectoryAssigner, DirectoryAssignments};
-#[doc(no_inline)]
-pub use log_dirs::disk_gate::{DiskGate, Pass};
-pub use partition::{LeaderOffsets, Partition, PartitionListener};
+pub use partition::{LeaderOffsets, Partition, PartitionListener, PartitionRead, ReadLimits};
 pub use producer_ids::{
     ControllerProducerIdAllocator, ProducerIdAllocator, ProducerIdBlock, ProducerIdManager,
 };
 pub use replication::ClusterLinks;
-pub use sessions::fetch_session::SessionRequest;
-#[doc(no_inline)]
-pub use sessions::fetch_session_cache::FetchSessionCache;
 pub(crate) use sessions::idle_partitions::SessionFetch;
 pub use sessions::idle_partitions::{FetchSender, IdlePartitions};
 pub use sessions::open_fetch::OpenFetch;
-#[doc(no_inline)]
-pub use waiting::delayed_delete_records::{DeleteRecordsResult, DeletedRecords};
-#[doc(no_inline)]
-pub use waiting::delayed_produce::{AppendResult, Appended, RefusedRecord, VerificationGuards};
 
 use std::fmt;
 use uuid::Uuid;
 
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 
 /// The `acks` of a produce that waits for all in-sync replicas.
 const ACKS_ALL: i16 = -1;

@@ -12,7 +12,6 @@ use super::reply::{ErrorResponse, ResponseFrame, ResponseHead};
 use super::request::{RequestHead, decode};
 use super::request_error::RequestError;
 use super::router::{Router, route};
-use super::table;
 use kavka_protocol::ApiError;
 use kavka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 
@@ -23,7 +22,7 @@ impl Router {
         connection: &Arc<ConnectionContext>,
         mut frame: Bytes,
     ) -> Result<(ResponseFrame, bool), RequestError> {
-        let head = RequestHead::decode(&mut frame)?;
+        let head = RequestHead::decode(&mut frame, None)?;
         let (row, version) = route(&head, connection.scope)?;
         // The versions differ if the request is too new. It is then answered in version 0, without reading
         // its body (KIP-511).
@@ -32,7 +31,7 @@ impl Router {
             false => ApiVersionsRequest::default(),
         };
         let context = RequestContext::new(&self.broker, connection, head, version);
-        let response = table::answer_api_versions(&context, &request)
+        let response = super::cluster::api_versions::answer(&context, &request)
             .unwrap_or_else(|error| ApiVersionsResponse::error_response(&context, &request, &error));
         Ok((
             ResponseHead::of(&context).encode(&response)?,
@@ -47,7 +46,7 @@ impl Router {
         mut frame: Bytes,
         error: &ApiError,
     ) -> Result<ResponseFrame, RequestError> {
-        let head = RequestHead::decode(&mut frame)?;
+        let head = RequestHead::decode(&mut frame, None)?;
         let (row, version) = route(&head, connection.scope)?;
         let context = RequestContext::new(&self.broker, connection, head, version);
         // This function of the row decodes the request and builds the error response of its API.

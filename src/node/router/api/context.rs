@@ -10,9 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::listener_use::ListenerUse;
-#[doc(hidden)]
-pub use super::refused::Refusals;
-use super::refused::Sender;
+use super::refused::{Refusals, Sender};
 use super::request::RequestHead;
 use super::topics_in_creation::AutoTopicCreation;
 use super::unsent::UnsentDeliveries;
@@ -79,23 +77,16 @@ pub struct Broker {
     /// The last metadata offset that this node's broker has acted on.
     pub published_offset: watch::Receiver<i64>,
     pub auto_topic_creation: AutoTopicCreation,
-    #[doc(hidden)]
     pub refusals: Arc<Refusals>,
-    #[doc(hidden)]
     pub listener_use: ListenerUse,
-    #[doc(hidden)]
     pub rehearse: Rehearse,
-    #[doc(hidden)]
     pub to_controllers: kavka_client::Connector,
-    #[doc(hidden)]
     pub clients: Arc<ClientTable>,
-    #[doc(hidden)]
     pub audit: Arc<AuditTrail>,
 }
 
 /// Has the node with the id rehearse its start, and returns the obstacles. That is this node, or a controller
 /// that this node asks. The result is `None` if there is no answer.
-#[doc(hidden)]
 pub type Rehearse = Box<dyn Fn(Arc<Broker>, i32) -> BoxFuture<'static, Option<Vec<String>>> + Send + Sync>;
 
 const PUBLISHED_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -213,7 +204,6 @@ impl LastContext {
     const CLIENT_ID_BYTES_MAX: usize = 256;
 
     /// An empty one, for a connection whose requests count in `tally`.
-    #[doc(hidden)]
     pub fn counting_in(tally: Option<Arc<Tally>>) -> Self {
         Self {
             tally,
@@ -226,7 +216,6 @@ impl LastContext {
     }
 
     /// The partition of the last request, if that was one small batch of an idempotent producer, and waits.
-    #[doc(hidden)]
     pub fn take_idempotent_partition(&mut self) -> Option<PartitionKey> {
         self.idempotent_partition.take()
     }

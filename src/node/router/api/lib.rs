@@ -42,7 +42,7 @@ mod changes;
 pub(crate) mod clients;
 pub mod cluster;
 pub(crate) mod configs;
-pub mod context;
+mod context;
 pub(crate) mod groups;
 mod in_process;
 mod listener_use;
@@ -50,59 +50,26 @@ pub(crate) mod pipeline;
 pub(crate) mod quorum;
 pub(crate) mod records;
 mod refused;
-pub mod reply;
+mod reply;
 mod request;
 mod request_error;
-pub mod router;
+mod router;
 mod row;
 pub(crate) mod security;
 pub(crate) mod share;
 pub mod table;
-pub(crate) mod topics;
+pub mod topics;
 mod topics_in_creation;
 pub(crate) mod transactions;
 mod unsent;
 
-// Programs that use this crate know these modules without their folders, as in `kavka::api::produce`.
-pub use cluster::{
-    alter_partition, api_versions, assign_replicas_to_dirs, broker_heartbeat, broker_registration,
-    controller_registration, describe_cluster, envelope, unregister_broker, unregister_controller,
-    update_features,
-};
-pub use configs::{
-    alter_client_quotas, alter_configs, describe_client_quotas, describe_configs, incremental_alter_configs,
-    list_config_resources,
-};
-pub use groups::{
-    consumer_group_describe, consumer_group_heartbeat, delete_groups, describe_groups, find_coordinator,
-    heartbeat, join_group, leave_group, list_groups, offset_commit, offset_delete, offset_fetch, sync_group,
-};
-pub use quorum::{
-    begin_quorum_epoch, describe_quorum, end_quorum_epoch, fetch_snapshot, metadata_fetch, vote,
-};
-pub use records::{
-    current_leader, delete_records, describe_producers, fetch, fetch_response, list_offsets,
-    offset_for_leader_epoch, produce,
-};
-pub use security::{sasl_authenticate, sasl_handshake};
-pub use topics::{
-    alter_partition_reassignments, alter_replica_log_dirs, auto_topic_creation, cluster_view,
-    create_partitions, create_topics, delete_topics, describe_log_dirs, describe_topic_partitions,
-    elect_leaders, list_partition_reassignments, metadata,
-};
-pub use transactions::{
-    add_offsets_to_txn, add_partitions_to_txn, allocate_producer_ids, describe_transactions, end_txn,
-    init_producer_id, list_transactions, txn_offset_commit, write_txn_markers,
-};
-
-pub use context::{Broker, ConnectionContext, LastContext, ListenerScope, RequestContext};
+pub use context::{Broker, ConnectionContext, LastContext, ListenerScope, Rehearse, RequestContext};
 pub use in_process::InProcessController;
-pub use kavka_protocol::ApiError;
-pub use kavka_replica::error_map;
-pub use kavka_security::Principal;
-pub use reply::{Answer, ErrorResponse, Reply, ResponseFrame, ResponsePart};
-#[doc(no_inline)]
-pub use router::{RequestError, Router};
+pub use refused::Refusals;
+pub use reply::{Answer, BoxFuture, ErrorResponse, Reply, ResponseFrame, ResponseHead, ResponsePart};
+pub use request::{RequestHead, decode};
+pub use request_error::{EncodeError, RequestError};
+pub use router::{Router, check_frame};
 pub use unsent::UnsentDeliveries;
 
 #[cfg(test)]

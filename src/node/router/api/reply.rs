@@ -7,7 +7,7 @@ use std::pin::Pin;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::context::RequestContext;
-pub use super::request_error::EncodeError;
+use super::request_error::EncodeError;
 use kavka_io::disk::FileSlice;
 use kavka_protocol::by_hand::MessageWriter;
 use kavka_protocol::{ApiError, Encodable};
@@ -83,7 +83,6 @@ impl ResponseFrame {
     }
 
     /// Each part by its bytes and its length. Records in a file have no bytes.
-    #[doc(hidden)]
     pub fn walkable(&self) -> impl Iterator<Item = (&[u8], usize)> {
         self.parts.iter().map(|part| match part {
             ResponsePart::Bytes(bytes) => (&bytes[..], bytes.len()),

@@ -3,8 +3,6 @@
 //! ApiVersions, the router and `docs/reference/broker/requests.md` are made from it. An API is here only if
 //! it works in full.
 
-/// The one handler that also answers before a login.
-pub(super) use super::cluster::api_versions::answer as answer_api_versions;
 use super::context::ListenerScope;
 use super::pipeline::auditing::audited;
 use super::pipeline::dispatch::{answer, decode_for, refuse_for};
@@ -181,6 +179,7 @@ pub fn rows(scope: ListenerScope) -> impl Iterator<Item = &'static ApiRow> {
 }
 
 /// Returns the table for `docs/reference/broker/requests.md`, which a test compares with it.
+#[cfg(test)]
 pub fn markdown() -> String {
     let mut text = String::from("| key | API | versions | listeners |\n| ---: | --- | --- | --- |\n");
     for row in TABLE {

@@ -16,7 +16,7 @@ use uuid::Uuid;
 use super::series::{ClientSeries, DropCounts, Points, SERIES_MAX};
 use super::subscriptions::{Client, Settings, Subscriptions, Terms};
 use kavka_protocol::ErrorCode;
-use kavka_record::Compression;
+use kavka_record::compression::Compression;
 
 /// As in Kafka, an instance beyond this replaces the one that has been silent for longest.
 pub(super) const INSTANCES_MAX: usize = 16_384;

@@ -35,7 +35,6 @@ impl ConnectionLimits {
     }
 
     /// Returns once each host of `max.connections.per.ip.overrides` has an address.
-    #[doc(hidden)]
     pub async fn look_up_hosts_until_found(self) {
         while self.broker_quota.has_unresolved_name() {
             tokio::time::sleep(LOOK_UP_PAUSE).await;

@@ -16,8 +16,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::connection::PENDING_ANSWERS_MAX;
-use kavka_api::reply::{BoxFuture, EncodeError};
-use kavka_api::{Answer, ResponseFrame};
+use kavka_api::{Answer, BoxFuture, EncodeError, ResponseFrame};
 use kavka_config::KafkaConfig;
 use kavka_replica::PartitionKey;
 

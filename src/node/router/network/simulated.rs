@@ -13,9 +13,10 @@ use tokio::task::JoinSet;
 use super::peer_watch::PeerWatch;
 use super::pending::PendingAnswers;
 use super::{InFlightLimits, RequestHandler, wait_for_signal};
-use kavka_api::{ConnectionContext, LastContext, ListenerScope, Principal, RequestError, ResponsePart};
+use kavka_api::{ConnectionContext, LastContext, ListenerScope, RequestError, ResponsePart};
 use kavka_io::alarm::with_alarm;
 use kavka_io::sim_network::{SimListener, SimStream};
+use kavka_security::Principal;
 
 const SIZE_PREFIX_BYTES: usize = 4;
 

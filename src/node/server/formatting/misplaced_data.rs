@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::FormatError;
-use kavka_log::meta_properties::META_PROPERTIES_NAME;
+use kavka_concepts::meta_properties::META_PROPERTIES_NAME;
 
 /// Fails if the data of one of these unformatted directories seems to lie elsewhere.
 pub fn check(unformatted: &[PathBuf]) -> Result<(), FormatError> {

@@ -18,19 +18,19 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
+use kavka_concepts::feature_table::{FEATURES, Feature};
+use kavka_concepts::ids::{generate_directory_id, parse_directory_id};
+use kavka_concepts::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
+use kavka_concepts::metadata_version::{KRAFT_VERSION, MetadataVersion};
 use kavka_config::KafkaConfig;
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_io::disk::{Disk, SystemDisk};
 use kavka_log::meta_properties::{
-    self, CLUSTER_METADATA_DIR_NAME, META_PROPERTIES_NAME, MetaProperties, MetaPropertiesEnsemble,
-    MetaPropertiesError,
+    self, CLUSTER_METADATA_DIR_NAME, MetaPropertiesEnsemble, MetaPropertiesError,
 };
-use kavka_metadata::MetadataVersion;
-use kavka_metadata::feature_table::{FEATURES, Feature};
-use kavka_metadata::metadata_version::KRAFT_VERSION;
 use kavka_protocol::StrBytes;
 use kavka_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord};
-use kavka_raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
+use kavka_raft::files::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
 use kavka_raft::{RaftEndpoint, RaftError};
 
 /// The line that tells the user why the directories were not formatted.
@@ -103,7 +103,7 @@ impl DynamicVoter {
             .ok_or_else(|| invalid("No colon following port could be found."))?;
         let (host, port) = kavka_config::listeners::parse_host_port(address)
             .ok_or_else(|| invalid("Failed to parse host and port in dynamic voter string."))?;
-        let directory_id = meta_properties::parse_directory_id(directory_id)
+        let directory_id = parse_directory_id(directory_id)
             .ok_or_else(|| invalid("Failed to parse directory ID in dynamic voter string."))?;
         // Java writes an IPv6 address with all its zeros.
         let host = match host.parse::<std::net::Ipv6Addr>() {
@@ -197,7 +197,7 @@ pub fn format(
         }
         let directory_id = match own_voter {
             Some(voter) if is_metadata_log_dir => voter.directory_id,
-            _ => meta_properties::generate_directory_id(&mut random),
+            _ => generate_directory_id(&mut random),
         };
         let properties = MetaProperties {
             cluster_id: options.cluster_id.clone(),
@@ -410,7 +410,7 @@ fn voters(
                 id: config.node_id,
                 host: host.to_owned(),
                 port: listener.port,
-                directory_id: meta_properties::generate_directory_id(random),
+                directory_id: generate_directory_id(random),
             }]))
         }
         InitialControllers::Voters(voters) => Ok(Some(voters.clone())),

@@ -14,8 +14,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::end_history::EndHistory;
 use kavka_api::Broker;
+use kavka_concepts::TopicPartition;
 use kavka_coordinator::group::OffsetKey;
-use kavka_log::TopicPartition;
 use kavka_metrics::Page;
 
 /// The most committed offsets that are read for one page.

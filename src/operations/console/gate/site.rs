@@ -9,8 +9,8 @@ use core::net::{IpAddr, SocketAddr};
 use axum::http::{HeaderMap, HeaderName, Method, Uri, header};
 
 use crate::reply::{ConsoleResult, Problem};
-use kavka_concepts::web_port::ListenAddress;
 use kavka_io::http::ConnectionEnds;
+use kavka_security::web_port::ListenAddress;
 
 const PROXY_HEADERS: [&str; 5] = [
     "forwarded",

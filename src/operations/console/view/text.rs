@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use maud::{Markup, html};
 
-use kavka_shell::escapes::with_escapes;
+use kavka_io::escapes::with_escapes;
 pub(crate) use kavka_shell::units::bytes;
 
 /// Stands for a value that is not known.

@@ -7,11 +7,12 @@ use serde_json::{Value, json};
 
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Node, Route};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
+use kavka_config::java::java_order::{DEFAULT_CAPACITY, java_hash, sort_by_hash};
 use kavka_protocol::ApiKey;
 use kavka_protocol::messages::ApiVersionsResponse;
 use kavka_protocol::messages::api_versions_response::ApiVersion;
 use kavka_shell::connection::broker_flags;
-use kavka_shell::java_style::{DEFAULT_CAPACITY, java_hash, joined, sort_by_hash};
+use kavka_shell::java_style::joined;
 use kavka_shell::{Call, Syntax, Tool, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {

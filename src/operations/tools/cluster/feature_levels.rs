@@ -2,8 +2,8 @@
 
 use std::io::Write;
 
-use kavka_concepts::MetadataVersion;
 use kavka_concepts::feature_table::{FEATURES, Feature, METADATA_VERSION_NAMES};
+use kavka_concepts::metadata_version::MetadataVersion;
 use kavka_shell::{ToolError, ToolResult, fail};
 
 pub fn parse_feature(text: &str) -> ToolResult<(String, i16)> {

@@ -19,10 +19,9 @@ use kavka_cluster_client::{Cluster, ClusterResult, overlapped};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
+use kavka_config::java::java_order::{DEFAULT_CAPACITY, sort_as_java_hash_map, sort_by_hash};
 use kavka_protocol::ErrorCode;
-use kavka_shell::java_style::{
-    DEFAULT_CAPACITY, distinct, partition_hash, sort_as_java_hash_map, sort_by_hash,
-};
+use kavka_shell::java_style::{distinct, partition_hash};
 use kavka_shell::{Call, ToolResult, duration, misuse};
 
 const PARTITIONS_PER_REQUEST: usize = 500;

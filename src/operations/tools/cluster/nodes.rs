@@ -7,10 +7,10 @@ use super::{api_versions, required_number};
 use kavka_cluster_client::admin::registrations::Registration;
 use kavka_cluster_client::{Cluster, ClusterError, Node};
 use kavka_collections::stable_sort::StableSort;
+use kavka_config::java::java_order::{DEFAULT_CAPACITY, sort_by_hash};
 use kavka_protocol::ErrorCode;
 use kavka_shell::connection::{broker_flags, controller_flag};
 use kavka_shell::flags::{switch, value};
-use kavka_shell::java_style::{DEFAULT_CAPACITY, sort_by_hash};
 use kavka_shell::table::padded;
 use kavka_shell::{Call, Syntax, Tool, ToolResult, misuse, say};
 

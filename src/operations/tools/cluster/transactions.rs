@@ -13,9 +13,10 @@ use kavka_cluster_client::admin::transactions::{
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, CoordinatorKind};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
+use kavka_config::java::java_order::{DEFAULT_CAPACITY, sort_by_hash};
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::{switch, value};
-use kavka_shell::java_style::{DEFAULT_CAPACITY, joined, partition_hash, sort_by_hash};
+use kavka_shell::java_style::{joined, partition_hash};
 use kavka_shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult, fail, misuse};
 
 pub(super) const TOOL: Tool = Tool {

@@ -13,9 +13,10 @@ use kavka_cluster_client::admin::configs::{ConfigChange, ConfigEntry};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::ids::random_uuid;
 use kavka_concepts::{ConfigResource, ConfigResourceType};
+use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::{switch, value};
-use kavka_shell::java_style::{joined, sort_as_java_hash_map};
+use kavka_shell::java_style::joined;
 use kavka_shell::{Call, Flags, Syntax, Tool, ToolResult, misuse, say};
 
 pub(super) const TOOL: Tool = Tool {

@@ -12,10 +12,11 @@ use kavka_concepts::client_quotas::{
     CLIENT_ID, CONNECTION_CREATION_RATE, CONSUMER_BYTE_RATE, CONTROLLER_MUTATION_RATE, ClientQuotaEntity, IP,
     PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, USER,
 };
+use kavka_config::java::java_order::{java_hash, sort_by_hash};
 use kavka_config::value::java_double;
 use kavka_security::sasl::scram::{MIN_ITERATIONS, ScramMechanism};
 use kavka_shell::client_keys::CURLY_QUOTES;
-use kavka_shell::java_style::{java_hash, joined, sort_by_hash};
+use kavka_shell::java_style::joined;
 use kavka_shell::{Call, ToolError, ToolResult, fail, say};
 
 const CLIENT_QUOTAS: &[&str] = &[

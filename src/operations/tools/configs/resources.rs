@@ -12,10 +12,11 @@ use kavka_cluster_client::admin::configs::{ConfigChange, ConfigEntry};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::{ConfigResource, ConfigResourceType, topic_name};
-use kavka_config::definition::ConfigDefinition;
+use kavka_config::ConfigDefinition;
 use kavka_config::describe::ConfigSource;
+use kavka_config::java::java_order::{DEFAULT_CAPACITY, sort_as_java_hash_map, sort_by_hash};
 use kavka_protocol::ErrorCode;
-use kavka_shell::java_style::{DEFAULT_CAPACITY, joined, sort_as_java_hash_map, sort_by_hash};
+use kavka_shell::java_style::joined;
 use kavka_shell::{Call, Manner, ToolError, ToolResult, fail, say};
 
 /// The names in Java's admin client, by their numbers in DescribeConfigs.

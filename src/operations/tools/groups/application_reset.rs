@@ -17,13 +17,11 @@ use super::{consumer_groups, internal_topics, syntax, target};
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_cluster_client::{Cluster, Metadata, Properties, take_group};
 use kavka_concepts::TopicPartition;
+use kavka_config::java::java_order::{java_hash, sort_as_java_hash_map, sort_by_hash};
 use kavka_protocol::ErrorCode;
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::{switch, value};
-use kavka_shell::java_style::{
-    distinct, java_hash, joined, list, partition_hash, sort_as_java_hash_map, sort_by_hash,
-    sort_by_partition_hash,
-};
+use kavka_shell::java_style::{distinct, joined, list, partition_hash, sort_by_partition_hash};
 use kavka_shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult, fail, misuse, say};
 
 pub(super) const TOOL: Tool = Tool {

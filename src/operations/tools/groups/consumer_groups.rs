@@ -23,8 +23,8 @@ use kavka_cluster_client::{ClusterResult, take_group};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::subscription_regex::SubscriptionRegex;
+use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_shell::flags::{optional_value, value};
-use kavka_shell::java_style::sort_as_java_hash_map;
 use kavka_shell::{Call, Syntax, Tool, ToolResult, say};
 
 pub(super) const TOOL: Tool = Tool {

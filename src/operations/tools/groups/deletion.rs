@@ -10,10 +10,9 @@ use super::failure::Outcome;
 use super::internal_topics;
 use super::session::{Kind, Session};
 use kavka_cluster_client::{ClusterError, take_group};
+use kavka_config::java::java_order::{DEFAULT_CAPACITY, java_hash, sort_as_java_hash_map, sort_by_hash};
 use kavka_protocol::ErrorCode;
-use kavka_shell::java_style::{
-    DEFAULT_CAPACITY, distinct, java_hash, joined, sort_as_java_hash_map, sort_by_hash,
-};
+use kavka_shell::java_style::{distinct, joined};
 use kavka_shell::say;
 
 /// The groups that this tool does not even ask the coordinator to delete, each with its state. The state is

@@ -9,8 +9,9 @@ use std::collections::{HashMap, HashSet};
 use super::session::Session;
 use kavka_cluster_client::admin::streams_groups::StreamsGroup;
 use kavka_cluster_client::{Cluster, ClusterError};
+use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_protocol::ErrorCode;
-use kavka_shell::java_style::{distinct, sort_as_java_hash_map};
+use kavka_shell::java_style::distinct;
 use kavka_shell::say;
 
 /// The controller refuses a request that makes too many records.

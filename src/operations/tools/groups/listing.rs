@@ -10,9 +10,9 @@ use super::session::{Kind, Session};
 use super::table::{GROUP, TRAILING_SPACE, fixed, table, widest};
 use kavka_cluster_client::admin::group_members::is_consumer_protocol;
 use kavka_cluster_client::admin::groups::ListedGroup;
+use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::{switch, value};
-use kavka_shell::java_style::sort_as_java_hash_map;
 use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, misuse, say};
 
 pub(super) const TOOL: Tool = Tool {

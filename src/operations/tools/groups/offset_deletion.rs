@@ -14,8 +14,9 @@ use super::table::{Column, PARTITION, TOPIC, fixed};
 use kavka_cluster_client::{ClusterError, ClusterResult, take_group};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
+use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_protocol::ErrorCode;
-use kavka_shell::java_style::{distinct, sort_as_java_hash_map, sort_by_partition_hash};
+use kavka_shell::java_style::{distinct, sort_by_partition_hash};
 use kavka_shell::say;
 
 /// In the results, this partition index stands for a whole topic whose partitions could not be looked up.

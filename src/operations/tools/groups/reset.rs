@@ -21,10 +21,9 @@ use kavka_cluster_client::admin::streams_groups::StreamsGroup;
 use kavka_cluster_client::{ByPartition, CALLS_AT_ONCE, ClusterError, ClusterResult, take_group};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::TopicPartition;
+use kavka_config::java::java_order::{java_hash, sort_as_java_hash_map, sort_by_hash};
 use kavka_protocol::ErrorCode;
-use kavka_shell::java_style::{
-    distinct, java_hash, joined, sort_as_java_hash_map, sort_by_hash, sort_by_partition_hash,
-};
+use kavka_shell::java_style::{distinct, joined, sort_by_partition_hash};
 
 /// With this initial capacity, `sort_by_hash` imitates a map that is just large enough for its entries.
 const SMALLEST_MAP: usize = 0;

@@ -12,7 +12,8 @@ use super::session::{Kind, Session};
 use super::table::{PARTITION, TOPIC, fixed, widest};
 use kavka_cluster_client::{ByPartition, ClusterError};
 use kavka_concepts::TopicPartition;
-use kavka_shell::java_style::{distinct, list, sort_as_java_hash_map, sort_by_partition_hash};
+use kavka_config::java::java_order::sort_as_java_hash_map;
+use kavka_shell::java_style::{distinct, list, sort_by_partition_hash};
 use kavka_shell::say;
 
 /// What the planning has found out about a group, apart from its new offsets.

@@ -13,7 +13,7 @@ use kavka_cluster_client::admin::group_members::{GroupDescription, is_consumer_p
 use kavka_cluster_client::admin::groups::{GroupOffsets, ListedGroup};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
 use kavka_concepts::TopicPartition;
-use kavka_shell::java_style::sort_as_java_hash_map;
+use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_shell::{Call, ToolError, ToolResult};
 
 const DEFAULT_TIMEOUT_MS: i64 = 30_000;

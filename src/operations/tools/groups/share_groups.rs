@@ -15,7 +15,7 @@ use kavka_cluster_client::admin::group_members::GroupDescription;
 use kavka_cluster_client::admin::share_offsets::ShareOffset;
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
-use kavka_shell::java_style::sort_as_java_hash_map;
+use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_shell::{Call, Syntax, Tool, ToolResult, say};
 
 pub(super) const TOOL: Tool = Tool {

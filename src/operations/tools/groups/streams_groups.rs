@@ -20,9 +20,10 @@ use kavka_cluster_client::admin::streams_groups::StreamsGroup;
 use kavka_cluster_client::{ByGroup, ClusterResult};
 use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
+use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_protocol::messages::streams_group_describe_response::{Assignment, TaskIds};
 use kavka_shell::flags::{switch, value};
-use kavka_shell::java_style::{distinct, joined, sort_as_java_hash_map, sort_by_partition_hash};
+use kavka_shell::java_style::{distinct, joined, sort_by_partition_hash};
 use kavka_shell::{Call, Syntax, Tool, ToolResult, say};
 
 pub(super) const TOOL: Tool = Tool {

@@ -10,13 +10,12 @@ use kavka_cluster_client::admin::reassignments::ElectionType;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
+use kavka_config::java::java_order::{DEFAULT_CAPACITY, sort_by_hash};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::{file, switch, value};
-use kavka_shell::java_style::{
-    DEFAULT_CAPACITY, joined, list, partition_hash, sort_by_hash, sort_by_partition_hash,
-};
+use kavka_shell::java_style::{joined, list, partition_hash, sort_by_partition_hash};
 use kavka_shell::{Call, Syntax, Tool, ToolResult, fail, misuse, say};
 
 pub(super) const TOOL: Tool = Tool {

@@ -9,9 +9,10 @@ use serde_json::{Value, json};
 use kavka_cluster_client::ClusterError;
 use kavka_cluster_client::admin::log_dirs::{LogDir, StoredReplica};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
+use kavka_config::java::java_order::{java_hash, sort_by_hash};
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::{switch, value};
-use kavka_shell::java_style::{java_hash, joined, sort_by_hash, sort_by_partition_hash};
+use kavka_shell::java_style::{joined, sort_by_partition_hash};
 use kavka_shell::{Call, Syntax, Tool, ToolResult, fail, misuse, say};
 
 pub(super) const TOOL: Tool = Tool {

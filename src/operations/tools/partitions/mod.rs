@@ -18,7 +18,8 @@ mod partition_filter;
 mod reassign;
 
 use kavka_cluster_client::Cluster;
-use kavka_shell::java_style::{DEFAULT_CAPACITY, distinct, sort_by_hash};
+use kavka_config::java::java_order::{DEFAULT_CAPACITY, sort_by_hash};
+use kavka_shell::java_style::distinct;
 use kavka_shell::{Call, Tool, ToolError, ToolResult};
 
 pub use delete_records::WHY_RECORDS_STAY;

@@ -95,7 +95,9 @@ pub(crate) fn decoder(call: &Call, properties: &Properties, defaults: [Format; 2
 pub(crate) fn registry(call: &Call, properties: &Properties) -> ToolResult<Result<RegistryClient, String>> {
     let default = is_for_default_address(properties).then(|| registry::DEFAULT_URL.to_owned());
     match registry::url_of(call.flags.text("schema-registry")?, properties).or(default) {
-        Some(url) => registry::client_of(&url, properties).map(Ok),
+        Some(url) => RegistryClient::from_properties(&url, properties)
+            .map(Ok)
+            .map_err(|error| ToolError::Failed(error.to_string())),
         None => Ok(Err(NO_REGISTRY.to_owned())),
     }
 }

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 
 use super::{Decoded, Decoder, Format, Part, Query, hex, json_line, readable_with_escapes};
 use kavka_cluster_client::consumer::ConsumerRecord;
-use kavka_shell::escapes::with_escapes;
+use kavka_io::escapes::with_escapes;
 use kavka_shell::time;
 
 /// Without the byte-order mark, Excel does not take the file for UTF-8.

@@ -14,12 +14,13 @@ use super::acl_text::{entry_lines, entry_of, pattern_of, to_json};
 use super::principals;
 use kavka_cluster_client::admin::acls::ALL_ACLS;
 use kavka_cluster_client::{Cluster, ClusterResult, overlapped};
+use kavka_config::java::java_order::{DEFAULT_CAPACITY, java_hash, sort_by_hash};
 use kavka_security::Principal;
 use kavka_security::acl::{AccessControlEntry, AclFilter, codes};
 use kavka_shell::acl_names::pattern_type_name;
 use kavka_shell::connection::{broker_flags, controller_flag};
 use kavka_shell::flags::{optional_value, switch, value};
-use kavka_shell::java_style::{DEFAULT_CAPACITY, distinct, java_hash, sort_by_hash};
+use kavka_shell::java_style::distinct;
 use kavka_shell::{Call, Flags, Syntax, Tool, ToolResult, fail, misuse, say};
 
 /// The controller refuses a request that makes too many records.

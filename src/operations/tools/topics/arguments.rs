@@ -10,10 +10,9 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use uuid::Uuid;
 
 use kavka_concepts::topic_name;
+use kavka_config::java::java_order::{DEFAULT_CAPACITY, java_hash, sort_as_java_hash_map, sort_by_hash};
 use kavka_config::{ConfigDefinition, LogConfig};
-use kavka_shell::java_style::{
-    DEFAULT_CAPACITY, as_regex, java_hash, joined, list, sort_as_java_hash_map, sort_by_hash, topic_pattern,
-};
+use kavka_shell::java_style::{as_regex, joined, list, topic_pattern};
 use kavka_shell::{ToolError, ToolResult, fail};
 
 const TOPIC_ID_LENGTH_MAX: usize = 24;

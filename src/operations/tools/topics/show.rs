@@ -13,9 +13,10 @@ use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::ids::uuid_text;
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_config::describe::ConfigSource;
+use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::is_internal;
-use kavka_shell::java_style::{joined, sort_as_java_hash_map};
+use kavka_shell::java_style::joined;
 use kavka_shell::{Call, Flags, ToolResult, fail};
 
 type Filter = fn(&ShownPartition<'_>) -> bool;

@@ -15,9 +15,9 @@ use uuid::Uuid;
 
 use super::log_files::StoredBatch;
 use crate::isolation::now_ms;
+use kavka_buckets::{Bucket, StoreError, StoreResult, Upload};
+use kavka_concepts::TopicPartition;
 use kavka_concepts::ids::uuid_text;
-use kavka_log::TopicPartition;
-use kavka_remote::store::{Bucket, StoreError, StoreResult, Upload};
 
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// The length of a topic id in a key, with the dash before it.

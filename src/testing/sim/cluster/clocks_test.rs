@@ -7,9 +7,9 @@ use super::scenarios_test::{A, B, C, Scene, TOPIC, VARIANTS};
 use super::setup::Setup;
 use super::workloads::offsets::{GROUP, OFFSETS};
 use crate::isolation::Isolated;
+use kavka_concepts::ConfigResource;
 use kavka_io::clock::Clock;
 use kavka_io::switches::{Rule, switch_off};
-use kavka_metadata::ConfigResource;
 
 const MONTH_MS: i64 = 30 * 86_400_000;
 const OFFSET: i64 = 1;

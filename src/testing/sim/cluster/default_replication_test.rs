@@ -1,8 +1,8 @@
 //! A topic that is created while two of three brokers are down takes writes, and gets its minimum later.
 
 use super::scenarios_test::{A, B, C, Scene, passes};
+use kavka_concepts::TopicPartition;
 use kavka_controller::test_support::{create_request, topic};
-use kavka_log::TopicPartition;
 
 #[test]
 fn topic_gets_its_minimum_from_the_next_controller_when_a_second_replica_is_in_sync() {

@@ -8,8 +8,8 @@ use super::replaced_brokers_test::write_at;
 use super::scenarios_test::{A, B, C, Scene, TOPIC, passes};
 use super::setup::Setup;
 use super::world::World;
+use kavka_concepts::ConfigResource;
 use kavka_concepts::node_report::TroubleKind;
-use kavka_metadata::ConfigResource;
 use kavka_protocol::ErrorCode;
 
 const RESERVE_BYTES: i64 = 65_536;

@@ -7,9 +7,9 @@ use super::workloads::Workload;
 use super::workloads::client::{Client, pause, text};
 use super::world::World;
 use crate::isolation::note;
-use kavka_metadata::features::SUPPORTED_FEATURES;
-use kavka_metadata::metadata_version::{ELIGIBLE_LEADER_REPLICAS_VERSION, KRAFT_VERSION};
-use kavka_metadata::{MetadataImage, MetadataVersion};
+use kavka_concepts::feature_table::SUPPORTED_FEATURES;
+use kavka_concepts::metadata_version::{ELIGIBLE_LEADER_REPLICAS_VERSION, KRAFT_VERSION, MetadataVersion};
+use kavka_metadata::MetadataImage;
 use kavka_protocol::messages::UpdateFeaturesRequest;
 use kavka_protocol::messages::update_features_request::FeatureUpdateKey;
 

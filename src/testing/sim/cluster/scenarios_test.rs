@@ -20,12 +20,12 @@ use super::workloads::offsets::{GROUP, OFFSETS};
 use super::workloads::producers::Sequence;
 use super::world::World;
 use crate::isolation::Isolated;
+use kavka_concepts::TopicPartition;
 use kavka_io::disk::{Disk, OpenMode};
 use kavka_io::sim_disk::SimDisk;
 use kavka_io::switches::{Rule, switch_off};
-use kavka_log::TopicPartition;
 use kavka_log::checkpoint::CLEAN_SHUTDOWN;
-use kavka_metadata::{NO_LEADER, PartitionRegistration};
+use kavka_metadata::partition::{NO_LEADER, PartitionRegistration};
 use kavka_protocol::messages::{AlterPartitionRequest, GroupId, OffsetFetchRequest};
 use kavka_protocol::{ApiKey, ErrorCode};
 

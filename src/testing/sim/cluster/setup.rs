@@ -7,15 +7,16 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::timings::Timings;
+use kavka_concepts::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
+use kavka_concepts::metadata_version::MetadataVersion;
 use kavka_config::KafkaConfig;
 use kavka_controller::test_support::feature_level;
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::SimDisk;
 use kavka_io::sim_network::SimHost;
-use kavka_log::meta_properties::{self, META_PROPERTIES_NAME, MetaProperties};
-use kavka_metadata::MetadataVersion;
+use kavka_log::meta_properties;
 use kavka_raft::RaftEndpoint;
-use kavka_raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
+use kavka_raft::files::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
 
 pub const DATA_DIR: &str = "/data";
 /// A cluster uses the first few of these.

@@ -8,10 +8,10 @@ use super::workloads::changing_tiers::{SWITCH_OFF, SWITCH_ON};
 use super::workloads::producers::new_value;
 use super::world::World;
 use crate::isolation::{Isolated, now_ms};
+use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_controller::test_support::reassignment;
 use kavka_io::switches::{Rule, switch_off};
-use kavka_log::{TopicPartition, UnifiedLog};
-use kavka_metadata::ConfigResource;
+use kavka_log::UnifiedLog;
 use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 
 fn tiered(setup: &mut Setup) {

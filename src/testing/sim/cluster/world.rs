@@ -15,10 +15,10 @@ use super::process::Process;
 use super::setup::{Formatting, METADATA_DIR, Setup};
 use super::workloads::client::Client;
 use crate::isolation::{note, now_ms, set_position};
+use kavka_concepts::TopicPartition;
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::SimDisk;
 use kavka_io::sim_network::{HostId, SimNetwork};
-use kavka_log::TopicPartition;
 use kavka_metadata::MetadataImage;
 
 /// The machine of all clients.

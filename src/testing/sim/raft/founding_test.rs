@@ -8,8 +8,8 @@ use super::replica::{SimReplica, endpoint};
 use crate::clock::DriftingClock;
 use crate::network::LinkFaults;
 use kavka_raft::ReplicaKey;
+use kavka_raft::files::storage::{BootstrapCheckpoint, BootstrapVoter};
 use kavka_raft::founding::{Founding, QuorumPast};
-use kavka_raft::storage::{BootstrapCheckpoint, BootstrapVoter};
 use kavka_test_support::seeds::{failure_of, run_seeds};
 
 const FIRST: i32 = 1;

@@ -17,10 +17,10 @@ use crate::scheduler::Scheduler;
 use kavka_io::sim_disk::SimOperation;
 use kavka_protocol::ErrorCode;
 use kavka_raft::RaftConfig;
-use kavka_raft::rpc::{
+use kavka_raft::files::storage::{BootstrapCheckpoint, BootstrapVoter};
+use kavka_raft::machine::rpc::{
     AddVoter, OutgoingRequest, RaftRequest, RaftResponse, RemoveVoter, RequestId, SendFailure, SendResult,
 };
-use kavka_raft::storage::{BootstrapCheckpoint, BootstrapVoter};
 
 /// The ids start at 1: first the voters, then the spare controllers, then one broker.
 #[derive(Debug, Clone, Copy)]

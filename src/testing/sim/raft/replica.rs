@@ -12,15 +12,17 @@ use uuid::Uuid;
 
 use super::quorum::Call;
 use crate::clock::DriftingClock;
+use kavka_config::LogConfig;
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::SimDisk;
-use kavka_log::{LogConfig, LogManager, LogManagerConfig, UnifiedLog};
+use kavka_log::{LogManager, LogManagerConfig, UnifiedLog};
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::ProducerIdsRecord;
-use kavka_raft::rpc::RaftResponse;
-use kavka_raft::storage::{BootstrapCheckpoint, metadata_partition_dir, write_bootstrap_checkpoint};
+use kavka_raft::files::storage::{BootstrapCheckpoint, metadata_partition_dir, write_bootstrap_checkpoint};
+use kavka_raft::machine::rpc::RaftResponse;
 use kavka_raft::{
     CommittedBatch, LeaderAndEpoch, MetadataRecord, OffsetAndEpoch, RaftClient, RaftConfig, RaftDriver,
-    RaftEndpoint, RaftError, RaftListener, ReplicaKey, SnapshotContents, VersionedRecord, open_metadata_log,
+    RaftEndpoint, RaftError, RaftListener, ReplicaKey, SnapshotContents, open_metadata_log,
 };
 
 const LOG_DIR: &str = "/data";

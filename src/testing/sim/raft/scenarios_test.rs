@@ -9,7 +9,7 @@ use crate::clock::DriftingClock;
 use kavka_io::sim_disk::SimOperation;
 use kavka_metrics::Page;
 use kavka_protocol::ErrorCode;
-use kavka_raft::storage::BootstrapCheckpoint;
+use kavka_raft::files::storage::BootstrapCheckpoint;
 use kavka_raft::{RaftClient, RaftEndpoint};
 
 const THREE: QuorumShape = QuorumShape {

@@ -5,8 +5,8 @@ mod pod;
 use std::fs;
 use std::os::unix::fs::OpenOptionsExt;
 
-use kavka::protocol::messages::DescribeConfigsRequest;
-use kavka::protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kavka_protocol::messages::DescribeConfigsRequest;
+use kavka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 
 use crate::security::tls::Authority;
 use crate::setup::configs::{BROKER, DELETE, SET, alter, altered};

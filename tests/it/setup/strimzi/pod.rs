@@ -10,7 +10,7 @@ use std::process::{Child, Command};
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use kavka::security::tls::crypto_provider;
+use kavka_security::tls::crypto_provider;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ClientConnection, ServerConfig, ServerConnection, StreamOwned};
 

@@ -14,8 +14,7 @@ use super::endpoint::{ProviderError, file_setting, missing, read_file};
 use super::jwt;
 use crate::sasl::module_options::non_blank;
 use crate::signing_key;
-use crate::tls::pem_private_key;
-use crate::tls::store::StoreError;
+use crate::tls::store::{StoreError, pem_private_key};
 use kavka_config::{ConfigError, ListenerSettings};
 
 const ASSERTION_FILE: &str = "sasl.oauthbearer.assertion.file";

@@ -32,9 +32,7 @@ use super::module_options::{ModuleOptions, built_in_class};
 use crate::sasl::jaas::OAUTHBEARER_MODULE;
 use kavka_config::{ConfigError, ListenerSettings};
 
-#[doc(hidden)]
 pub const STRIMZI_VALIDATOR: &str = "io.strimzi.kafka.oauth.server.JaasServerOauthValidatorCallbackHandler";
-#[doc(hidden)]
 const STRIMZI_LOGIN: &str = "io.strimzi.kafka.oauth.client.JaasClientOauthLoginCallbackHandler";
 const VALIDATOR_KEY: &str = "sasl.server.callback.handler.class";
 const LOGIN_KEY: &str = "sasl.login.callback.handler.class";
@@ -52,7 +50,6 @@ struct Classes {
 }
 
 /// True if kavka stands in for this class of Strimzi's as the value of `key`, which has no prefix.
-#[doc(hidden)]
 pub fn serves_strimzi_class(key: &str, class: &str) -> bool {
     matches!(
         (key, class),

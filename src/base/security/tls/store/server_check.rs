@@ -10,7 +10,6 @@ use kavka_config::{ConfigError, KafkaConfig, ListenerSettings};
 
 /// Fails if a client that trusts `authorities` would refuse a server on `host` with this key and chain. All
 /// three are PEM text.
-#[doc(hidden)]
 pub fn check_server(host: &str, key: &str, chain: &str, authorities: &str) -> Result<(), ConfigError> {
     let properties = [
         ("ssl.keystore.type", "PEM"),

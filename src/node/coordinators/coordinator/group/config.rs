@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use super::assignor::Assignor;
 use super::share::ShareGroupConfig;
 use super::streams::config::StreamsConfig;
+use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::KafkaConfig;
 use kavka_config::group_config::built_in_assignor;
 use kavka_metadata::MetadataImage;
-use kavka_metadata::configs::{ConfigResource, ConfigResourceType};
-use kavka_record::Compression;
+use kavka_record::compression::Compression;
 
 const YEAR_MS: i64 = 365 * 86_400_000;
 

@@ -36,10 +36,6 @@ mod service;
 mod shard;
 mod share;
 mod streams;
-pub mod subscription_regex {
-    //! Regular expressions over topic names.
-    pub use kavka_concepts::subscription_regex::*;
-}
 
 pub use classic::join::JoiningClient;
 pub use config::GroupConfig;
@@ -51,7 +47,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use kavka_config::java_order::{DEFAULT_CAPACITY, bucket_of, java_hash};
+use kavka_config::java::java_order::{DEFAULT_CAPACITY, bucket_of, java_hash};
 use kavka_protocol::StrBytes;
 
 /// Copies a string, so that storing it does not keep a whole request or log buffer alive.

@@ -339,7 +339,7 @@ impl Simulation {
         let mut members = BTreeMap::new();
         let mut owners = BTreeMap::new();
         for member in &response.members {
-            let subscription = embedded::subscription(&member.metadata).unwrap();
+            let subscription = kavka_concepts::embedded_protocol::subscription(&member.metadata).unwrap();
             for (topic_id, partitions) in embedded::owned_partitions(&subscription, image) {
                 for partition in partitions {
                     owners.insert((topic_id, partition), member.member_id.clone());
@@ -382,9 +382,10 @@ impl Simulation {
         let image = &self.fixture.shard.image;
         let assigned = match response.assignment.is_empty() {
             true => TopicPartitions::new(),
-            false => {
-                embedded::assigned_partitions(&embedded::assignment(&response.assignment).unwrap(), image)
-            }
+            false => embedded::assigned_partitions(
+                &kavka_concepts::embedded_protocol::assignment(&response.assignment).unwrap(),
+                image,
+            ),
         };
         let assigned: Owned = assigned
             .into_iter()

@@ -25,13 +25,15 @@ use super::shard::{
     TransactionalAppend,
 };
 use super::timer::{TimerEvent, TimerQueue};
+use kavka_concepts::TopicPartition;
 use kavka_io::clock::{Clock, MonotonicMs};
-use kavka_log::{TopicPartition, TransactionCheck};
+use kavka_log::TransactionCheck;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::ErrorCode;
+use kavka_record::compression::Compression;
 use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
 use kavka_record::reader::DECODED_SIZE_MAX;
-use kavka_record::{BatchBuilder, BatchOptions, Compression, NO_PRODUCER_ID, RECORD_BATCH_OVERHEAD};
+use kavka_record::{BatchBuilder, BatchOptions, NO_PRODUCER_ID, RECORD_BATCH_OVERHEAD};
 use kavka_telemetry::{error, warn};
 
 /// Receives the result of a write: committed, or the reason why not.

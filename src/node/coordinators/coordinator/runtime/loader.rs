@@ -4,12 +4,11 @@ use bytes::Bytes;
 
 use super::log::{PartitionLog, error_code};
 use super::shard::CoordinatorShard;
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 use kavka_protocol::{ErrorCode, WireError};
 use kavka_record::control_record::{ControlRecordType, end_transaction_marker_of};
 use kavka_record::reader::{DECODED_SIZE_MAX, RecordReader};
-use kavka_record::record::parse_record;
-use kavka_record::{BatchHeader, Batches, InvalidRecord, RECORD_BATCH_OVERHEAD, RecordError};
+use kavka_record::{BatchHeader, Batches, InvalidRecord, RECORD_BATCH_OVERHEAD, RecordError, parse_record};
 use kavka_telemetry::warn;
 
 /// The producer id that a shard is given for a record outside transactions.

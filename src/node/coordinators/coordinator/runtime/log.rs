@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use kavka_log::{LogError, TopicPartition, TransactionCheck};
+use kavka_concepts::TopicPartition;
+use kavka_log::{LogError, TransactionCheck};
 use kavka_protocol::ErrorCode;
-use kavka_replica::{DiskGate, LeaderOffsets, PartitionListener, ReplicaError, ReplicaManager};
+use kavka_replica::log_dirs::disk_gate::DiskGate;
+use kavka_replica::{LeaderOffsets, PartitionListener, ReplicaError, ReplicaManager};
 
 /// Implemented by the replica manager, and in tests by a vector.
 pub trait PartitionLog: Send + Sync + 'static {

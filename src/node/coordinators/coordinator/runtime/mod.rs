@@ -13,14 +13,14 @@
 
 pub mod driver;
 pub mod loader;
-pub mod log;
+pub(crate) mod log;
 #[allow(clippy::module_inception)]
-pub mod runtime;
-pub mod shard;
+pub(crate) mod runtime;
+pub(crate) mod shard;
 mod task;
-pub mod timer;
+pub(crate) mod timer;
 
-pub use log::{PartitionLog, ReplicaLog, coordinator_error};
+pub use log::{PartitionLog, ReplicaLog, coordinator_error, error_code};
 pub use runtime::{CoordinatorRuntime, RuntimeConfig};
 pub use shard::{
     CoordinatorShard, Effect, OperationContext, Outcome, ProducerIdAndEpoch, Token, TopicChanges,

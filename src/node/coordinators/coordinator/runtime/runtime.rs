@@ -16,8 +16,8 @@ use super::log::{PartitionLog, coordinator_error};
 use super::shard::{CoordinatorShard, OperationContext, Outcome, Token, TopicChanges, TransactionEnd};
 use super::task::{LoadSummary, PartitionTask, TaskControl, TaskEnvironment};
 use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::TopicPartition;
 use kavka_io::clock::Clock;
-use kavka_log::TopicPartition;
 use kavka_metadata::{LocalReplicaChanges, MetadataCache, MetadataImage};
 use kavka_protocol::{ApiError, ErrorCode};
 

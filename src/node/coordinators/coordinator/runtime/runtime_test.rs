@@ -15,9 +15,11 @@ use super::super::shard::Effect;
 use super::super::task::{LOAD_RETRY, retry_after};
 use super::{AppendConfig, CoordinatorRuntime, Outcome, RuntimeConfig};
 use kavka_io::clock::SystemClock;
-use kavka_metadata::{LocalReplicaChanges, MetadataCache, PartitionInfo, PartitionRegistration};
+use kavka_metadata::partition::PartitionRegistration;
+use kavka_metadata::{LocalReplicaChanges, MetadataCache, PartitionInfo};
 use kavka_protocol::{ApiError, ErrorCode};
-use kavka_record::{BatchBuilder, BatchOptions, Compression};
+use kavka_record::compression::Compression;
+use kavka_record::{BatchBuilder, BatchOptions};
 
 const LONG: Duration = Duration::from_secs(600);
 

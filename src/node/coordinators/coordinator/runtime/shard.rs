@@ -191,7 +191,6 @@ pub trait CoordinatorShard: Send + Sized + 'static {
 
     /// If true, an operation without records fails at once while a record that has timed out is uncommitted.
     /// This is for operations that brokers send in batches, where one that waits holds up all the others.
-    #[doc(hidden)]
     fn fails_fast_while_stalled() -> bool {
         false
     }

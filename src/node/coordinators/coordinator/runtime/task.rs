@@ -27,12 +27,13 @@ use super::loader::{LoadError, LoadResult, load};
 use super::log::{PartitionLog, error_code};
 use super::shard::{CoordinatorShard, TopicChanges};
 use crate::futures::without_panic;
+use kavka_concepts::TopicPartition;
 use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::threads;
-use kavka_log::TopicPartition;
 use kavka_metadata::{MetadataCache, MetadataImage};
 use kavka_protocol::ErrorCode;
-use kavka_replica::{PartitionListener, Pass};
+use kavka_replica::PartitionListener;
+use kavka_replica::log_dirs::disk_gate::Pass;
 use kavka_telemetry::{error, info, warn};
 
 /// The task runs at most this many operations before it appends their records.

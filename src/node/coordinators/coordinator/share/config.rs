@@ -1,7 +1,7 @@
 //! The settings of the share coordinator.
 
 use kavka_config::KafkaConfig;
-use kavka_record::Compression;
+use kavka_record::compression::Compression;
 
 #[derive(Debug, Clone, Copy)]
 pub struct ShareCoordinatorConfig {

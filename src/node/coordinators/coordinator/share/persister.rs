@@ -14,7 +14,7 @@ use super::{
 };
 use crate::broker_channel::{BrokerChannel, BrokerDirectory};
 use kavka_client::Backoff;
-use kavka_metadata::NO_LEADER;
+use kavka_metadata::partition::NO_LEADER;
 use kavka_protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
 use kavka_protocol::{ApiError, ErrorCode};
 use kavka_telemetry::debug;

@@ -18,9 +18,9 @@ use crate::runtime::{
 };
 use crate::topic_partitions::CoordinatorPartitions;
 use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::TopicPartition;
 use kavka_io::clock::Clock;
 use kavka_io::threads;
-use kavka_log::TopicPartition;
 use kavka_metadata::{LocalReplicaChanges, MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
 use kavka_metrics::Page;
 use kavka_protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;

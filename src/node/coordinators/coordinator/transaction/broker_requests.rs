@@ -8,7 +8,7 @@ use super::{PartitionErrors, Transaction, by_topic, same_error};
 use crate::broker_channel::{BrokerChannel, RequestEntry};
 use crate::runtime::TransactionEnd;
 use kavka_client::{ClientError, Peer, warn_if_denied};
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 use kavka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };

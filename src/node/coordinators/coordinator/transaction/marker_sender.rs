@@ -22,7 +22,7 @@ use super::shard::{MarkerSink, TransactionMarkers, TransactionShard};
 use super::transaction_state::TransactionVersion;
 use crate::futures::{join_all, without_panic};
 use crate::runtime::{CoordinatorRuntime, ProducerIdAndEpoch, TransactionEnd};
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 use kavka_metadata::MetadataCache;
 use kavka_protocol::{ErrorCode, StrBytes};
 use kavka_telemetry::{debug, info};

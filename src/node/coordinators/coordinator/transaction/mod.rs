@@ -13,15 +13,15 @@
 //! | `records`, `config` | the record format and the settings |
 
 mod broker_requests;
-pub mod config;
+pub(crate) mod config;
 mod marker_sender;
 mod marker_writer;
-pub mod records;
-pub mod service;
-pub mod shard;
+pub(crate) mod records;
+pub(crate) mod service;
+pub(crate) mod shard;
 mod succession;
-pub mod transaction_state;
-pub mod verifier;
+pub(crate) mod transaction_state;
+pub(crate) mod verifier;
 
 pub use super::broker_channel::BrokerDirectory;
 pub use config::TransactionConfig;
@@ -29,13 +29,13 @@ pub use marker_writer::{LocalMarkerWriter, MarkerRouter};
 pub use records::TransactionRecord;
 pub use service::{Transaction, TransactionCoordinatorParts, TransactionCoordinatorService};
 pub use shard::{MarkerSink, TransactionMarkers, TransactionShard, TransactionShardConfig};
-pub use transaction_state::{ProducerIdAndEpoch, TransactionMetadata, TransactionState, TransactionVersion};
+pub use transaction_state::{TransactionMetadata, TransactionState, TransactionVersion};
 pub use verifier::{SupportedOperation, TransactionVerifier, VerifiedPartitions};
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 use kavka_protocol::internal_topics::TRANSACTION_STATE_TOPIC;
 use kavka_protocol::{ErrorCode, StrBytes};
 

@@ -8,7 +8,7 @@ use super::by_topic;
 use super::transaction_state::{
     NO_PRODUCER_EPOCH, TransactionMetadata, TransactionState, TransactionVersion,
 };
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 use kavka_protocol::records::transaction::transaction_log_value::PartitionsSchema;
 use kavka_protocol::records::transaction::{
     TransactionLogKey, TransactionLogValue, TransactionRecordKey, TransactionRecordValue,

@@ -13,17 +13,20 @@ use super::broker_requests::{PartitionsEntry, VerificationEntry};
 use super::marker_sender::{EndingTransactions, MarkerSender, MarkerWriter, ShardMarkerSink};
 use super::shard::{Attempt, TransactionOutcome, TransactionShard, TransactionShardConfig};
 use super::succession::{QUESTION_TIMEOUT, Succession};
-use super::transaction_state::{ProducerIdAndEpoch, TransactionMetadata, TransactionVersion};
+use super::transaction_state::{TransactionMetadata, TransactionVersion};
 use super::{TRANSACTION_STATE_TOPIC, TransactionConfig};
 use crate::broker_channel::{BrokerChannel, BrokerDirectory};
 use crate::runtime::driver::AppendConfig;
-use crate::runtime::{CoordinatorRuntime, OperationContext, PartitionLog, RuntimeConfig, coordinator_error};
+use crate::runtime::{
+    CoordinatorRuntime, OperationContext, PartitionLog, ProducerIdAndEpoch, RuntimeConfig, coordinator_error,
+};
 use crate::topic_partitions::CoordinatorPartitions;
+use kavka_concepts::TopicPartition;
 use kavka_io::clock::Clock;
-use kavka_log::TopicPartition;
 use kavka_metadata::{LocalReplicaChanges, MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
 use kavka_protocol::{ApiError, ErrorCode, StrBytes};
-use kavka_record::{Compression, NO_SEQUENCE};
+use kavka_record::NO_SEQUENCE;
+use kavka_record::compression::Compression;
 use kavka_replica::ProducerIdManager;
 use kavka_telemetry::info;
 

@@ -20,11 +20,9 @@ use kavka_config::KafkaConfig;
 use kavka_log::TransactionCheck;
 use kavka_metadata::MetadataProvenance;
 use kavka_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, PartitionRecord, TopicRecord};
-use kavka_replica::log_dirs::disk_gate::POOLED_A_DIR_MAX;
+use kavka_replica::log_dirs::disk_gate::{DiskGate, POOLED_A_DIR_MAX, Pass};
 use kavka_replica::test_support::{broker, change};
-use kavka_replica::{
-    DiskGate, LeaderOffsets, PartitionListener, Pass, ProducerIdAllocator, ProducerIdBlock, ReplicaError,
-};
+use kavka_replica::{LeaderOffsets, PartitionListener, ProducerIdAllocator, ProducerIdBlock, ReplicaError};
 
 /// Leads the only partition of `__transaction_state`.
 const EPOCH: i32 = 3;

@@ -17,13 +17,13 @@ use kavka_io::clock::MonotonicMs;
 
 use super::records::TransactionRecord;
 use super::transaction_state::{
-    NO_PRODUCER_ID, ProducerIdAndEpoch, TransactionDecision, TransactionMetadata, TransactionState,
-    TransactionVersion,
+    NO_PRODUCER_ID, TransactionDecision, TransactionMetadata, TransactionState, TransactionVersion,
 };
+use crate::runtime::ProducerIdAndEpoch;
 use crate::runtime::shard::{CoordinatorShard, EXPIRY_SLICE, Effect, OperationContext, Outcome};
 use crate::runtime::timer::TimerEvent;
 use kavka_collections::timeline::TimelineMap;
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::{ApiError, ErrorCode, StrBytes, WireError};
 

@@ -15,13 +15,14 @@ use super::TransactionRecord;
 use super::shard::{
     Attempt, MarkerSink, TransactionMarkers, TransactionOutcome, TransactionShard, TransactionShardConfig,
 };
-use super::transaction_state::{ProducerIdAndEpoch, TransactionVersion};
+use super::transaction_state::TransactionVersion;
+use crate::runtime::ProducerIdAndEpoch;
 use crate::runtime::shard::{CoordinatorShard, OperationContext};
+use kavka_concepts::TopicPartition;
 use kavka_io::clock::MonotonicMs;
 use kavka_log::producer_state::{MarkerRecord, ProducerState};
 use kavka_log::{
-    AppendOrigin, LogError, LogOffsetMetadata, TopicPartition, TransactionCheck, VerificationGuard,
-    VerificationRequest,
+    AppendOrigin, LogError, LogOffsetMetadata, TransactionCheck, VerificationGuard, VerificationRequest,
 };
 use kavka_metadata::MetadataImage;
 use kavka_protocol::{ErrorCode, StrBytes};

@@ -23,9 +23,9 @@ use std::collections::BTreeSet;
 
 use self::TransactionDecision::{Done, NeedsProducerId, Refused, Transition};
 use self::TransactionState::{CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit};
-pub use crate::runtime::ProducerIdAndEpoch;
+use crate::runtime::ProducerIdAndEpoch;
+use kavka_concepts::TopicPartition;
 use kavka_io::clock::MonotonicMs;
-use kavka_log::TopicPartition;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::{ErrorCode, StrBytes};
 

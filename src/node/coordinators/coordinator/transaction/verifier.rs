@@ -19,11 +19,13 @@ use super::service::{Transaction, TransactionCoordinatorService};
 use super::transaction_state::TransactionVersion;
 use super::{PartitionErrors, TRANSACTION_STATE_TOPIC, same_error};
 use crate::broker_channel::{BrokerChannel, BrokerDirectory};
+use kavka_concepts::TopicPartition;
 use kavka_config::KafkaConfig;
-use kavka_log::{LogError, TopicPartition, VerificationRequest};
-use kavka_metadata::NO_LEADER;
+use kavka_log::{LogError, VerificationRequest};
+use kavka_metadata::partition::NO_LEADER;
 use kavka_protocol::ErrorCode;
-use kavka_replica::{ReplicaError, ReplicaManager, VerificationGuards};
+use kavka_replica::waiting::delayed_produce::VerificationGuards;
+use kavka_replica::{ReplicaError, ReplicaManager};
 
 /// What the client's request version supports (Kafka's `TransactionSupportedOperation`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

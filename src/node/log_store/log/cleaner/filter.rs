@@ -21,9 +21,8 @@ use bytes::Bytes;
 use super::offset_map::{KeyHash, OffsetMap};
 use super::transactions::CleanedTransactions;
 use kavka_record::reader::RecordReader;
-use kavka_record::record_batch::check_crc;
 use kavka_record::writer::{BatchWriter, Written};
-use kavka_record::{BatchHeader, BatchOptions, RecordError, TimestampType, empty_batch};
+use kavka_record::{BatchHeader, BatchOptions, RecordError, TimestampType, check_crc, empty_batch};
 
 /// A rebuilt batch may have twice its old size and this much more. Otherwise it is oversized. Only a
 /// producer that compresses with a far larger window than the cleaner can cause that.

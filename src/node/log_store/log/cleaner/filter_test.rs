@@ -1,6 +1,7 @@
 use super::*;
+use kavka_record::compression::Compression;
 use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
-use kavka_record::{BatchBuilder, Compression, records_of};
+use kavka_record::{BatchBuilder, records_of};
 
 const NOW: i64 = 1_700_000_000_000;
 

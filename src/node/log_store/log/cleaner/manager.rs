@@ -21,8 +21,9 @@ use parking_lot::{Condvar, Mutex};
 use super::pass::LogToClean;
 use crate::error::unless_disk_full;
 use crate::segment::floor_segment;
-use crate::{LogError, TopicPartition, UnifiedLog};
+use crate::{LogError, UnifiedLog};
 use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::TopicPartition;
 use kavka_telemetry::warn;
 
 /// The cleaner rolls no younger segment, unless `max.compaction.lag.ms` is shorter. Otherwise a producer with

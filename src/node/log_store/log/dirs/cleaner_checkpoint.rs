@@ -9,8 +9,9 @@
 //! it has not seen.
 
 use super::{LogDir, is_worth_rewriting};
+use crate::LogError;
 use crate::checkpoint::{CLEANER_CHECKPOINT, PartitionOffsets};
-use crate::{LogError, TopicPartition};
+use kavka_concepts::TopicPartition;
 
 pub(super) struct CleanerCheckpoint {
     current: PartitionOffsets,

@@ -10,8 +10,10 @@ use parking_lot::Mutex;
 use super::LogDir;
 use super::open_file_cache::OpenFileCache;
 use crate::unified_log::settings::SettingsByPartition;
-use crate::{LogConfig, LogError, LogManagerConfig, RecoveryProgress, TopicPartition};
+use crate::{LogError, LogManagerConfig, RecoveryProgress};
+use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::{MARK, MIRROR_STATE_TOPIC};
+use kavka_config::LogConfig;
 use kavka_config::tiering::TierPolicy;
 use kavka_io::clock::Clock;
 use kavka_io::disk::Disk;
@@ -38,7 +40,6 @@ pub type TierPolicies = Box<dyn Fn(&str) -> Option<TierPolicy> + Send + Sync>;
 pub type OwnLimits = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// Replaces the settings that would endanger one of the cluster's own topics.
-#[doc(hidden)]
 pub fn overrule_config(topic: &str, config: &mut LogConfig) {
     if topic == REMOTE_LOG_METADATA_TOPIC {
         // A local segment is deleted once a record of this topic says that the segment is copied. Each

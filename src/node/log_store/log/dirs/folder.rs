@@ -5,7 +5,7 @@
 
 use uuid::Uuid;
 
-use crate::TopicPartition;
+use kavka_concepts::TopicPartition;
 
 /// The longest file name that Linux allows.
 pub(crate) const NAME_LENGTH_MAX: usize = 255;

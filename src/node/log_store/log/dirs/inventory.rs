@@ -13,9 +13,10 @@ use std::ops::Range;
 use uuid::Uuid;
 
 use super::partition_files::{CLEANED_SUFFIX, FileKind, PartitionFiles, file_name};
+use crate::LogError;
 use crate::checkpoint::{add_checksum, strip_checksum};
 use crate::leader_epoch_cache::EpochEntry;
-use crate::{LogError, TopicPartition};
+use kavka_concepts::TopicPartition;
 use kavka_io::disk::OpenMode;
 
 /// The offset and the kind in the file's name, `09223372036854775807.txnindex.cleaned`. It is no index.

@@ -4,7 +4,7 @@
 //! precedes it. Without the file the scrub only repeats work, so it is never synced, and no error counts.
 
 use super::LogDir;
-use crate::TopicPartition;
+use kavka_concepts::TopicPartition;
 
 const FILE: &str = ".kavka_scrub";
 

@@ -8,8 +8,9 @@
 //! named like the gap mark (`gap_mark.rs`), and they remove it when they start.
 
 use super::partition_files::{CLEANED_SUFFIX, FileKind, PartitionFiles, file_name, offset_after};
+use crate::LogError;
 use crate::checkpoint::{add_checksum, strip_checksum};
-use crate::{LogError, TopicPartition};
+use kavka_concepts::TopicPartition;
 
 /// The offset and the kind in the file's name, `09223372036854775807.timeindex.cleaned`. It is no index.
 pub(crate) const START_NOTE: (i64, FileKind) = (i64::MAX, FileKind::TimeIndex);

@@ -17,13 +17,11 @@ pub(super) type DeletionTimes = BTreeMap<String, i64>;
 
 impl LogManager {
     /// It touches no file. Each directory's thread stores the note in its next turn.
-    #[doc(hidden)]
     pub fn note_deleted_internal_topic(&self, topic: &str) {
         let now_ms = self.context.clock.now_ms();
         self.deleted_topics.lock().insert(topic.to_owned(), now_ms);
     }
 
-    #[doc(hidden)]
     pub fn add_deleted_internal_topics(&self, list: &mut TroubleList) {
         for (topic, time_ms) in self.deleted_topics.lock().clone() {
             if list.now_ms.saturating_sub(time_ms) < SHOWN_MS {

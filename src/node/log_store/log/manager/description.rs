@@ -5,8 +5,9 @@
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
-use crate::{LogManager, TopicPartition, UnifiedLog};
+use crate::{LogManager, UnifiedLog};
 use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::TopicPartition;
 use kavka_telemetry::warn;
 
 /// One of `log.dirs`, by its absolute path.

@@ -24,7 +24,8 @@ use crate::checkpoint::PARTITION_METADATA;
 use crate::cleaner::manager::checkpoint_cleaned;
 use crate::dirs::deferred::Deletion;
 use crate::dirs::folder::Folder;
-use crate::{LogError, LogManager, TopicPartition, UnifiedLog};
+use crate::{LogError, LogManager, UnifiedLog};
+use kavka_concepts::TopicPartition;
 use kavka_telemetry::{info, warn};
 
 /// For how many partitions that do not exist here yet a preferred directory is remembered.

@@ -6,7 +6,8 @@ use std::path::Path;
 use super::ManagedDir;
 use super::metrics::label_of;
 use super::space_trend::SpaceTrend;
-use crate::{LogManager, TopicPartition};
+use crate::LogManager;
+use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::TroubleKind;
 use kavka_concepts::trouble_list::TroubleList;
 use kavka_io::clock::MonotonicMs;
@@ -94,14 +95,12 @@ impl LogManager {
         }
     }
 
-    #[doc(hidden)]
     pub fn note_shortened(&self, partition: &TopicPartition) {
         let now_ms = self.context.clock.monotonic_ms();
         self.shortened.lock().insert(partition.clone(), now_ms);
     }
 
     /// A log that is not served is left out. It was deleted since, or its directory is offline.
-    #[doc(hidden)]
     pub fn add_shortened_logs(&self, list: &mut TroubleList) {
         for (partition, since_ms) in &*self.shortened.lock() {
             if list.monotonic_ms - since_ms < DAY_MS && self.get(partition).is_some() {
@@ -111,7 +110,6 @@ impl LogManager {
         }
     }
 
-    #[doc(hidden)]
     pub fn add_misdated_logs(&self, list: &mut TroubleList) {
         for log in self.logs.load().values() {
             if log.misdated_ms().is_some_and(|ms| list.now_ms - ms < DAY_MS)
@@ -124,7 +122,6 @@ impl LogManager {
         }
     }
 
-    #[doc(hidden)]
     pub fn add_uncompacted_logs(&self, list: &mut TroubleList, has_cleaner: bool) {
         let mut add = |partition: &TopicPartition| {
             let (partition, has_failed) = (partition.into(), has_cleaner);

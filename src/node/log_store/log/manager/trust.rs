@@ -8,7 +8,8 @@
 use std::sync::atomic::Ordering;
 
 use super::NO_BROKER_EPOCH;
-use crate::{LogManager, TopicPartition, UnifiedLog};
+use crate::{LogManager, UnifiedLog};
+use kavka_concepts::TopicPartition;
 use kavka_io::switches::{Rule, is_off};
 use kavka_telemetry::warn;
 

@@ -5,7 +5,8 @@ use bytes::Bytes;
 
 use super::verification::Verification;
 use super::{BatchMetadata, CompletedTxn, ProducerStateEntry, TxnMetadata};
-use crate::{AppendOrigin, LogError, LogOffsetMetadata, TopicPartition};
+use crate::{AppendOrigin, LogError, LogOffsetMetadata};
+use kavka_concepts::TopicPartition;
 use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, end_transaction_marker_of};
 use kavka_record::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE};
 

@@ -1,7 +1,6 @@
 //! What a log remembers about one producer: its epoch, its open transaction and its last five batches. Pure.
 
-use kavka_record::record_batch::decrement_sequence;
-use kavka_record::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE, NO_TIMESTAMP};
+use kavka_record::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE, NO_TIMESTAMP, decrement_sequence};
 
 const NO_OFFSET: i64 = -1;
 const NO_COORDINATOR_EPOCH: i32 = -1;

@@ -22,10 +22,11 @@ use std::ops::Bound;
 use self::entry::RecentBatches;
 use self::verification::Verifications;
 use super::{
-    AppendOrigin, LogError, LogOffsetMetadata, ProducerStateSummary, TopicPartition, TransactionCheck,
-    VerificationGuard, VerificationRequest,
+    AppendOrigin, LogError, LogOffsetMetadata, ProducerStateSummary, TransactionCheck, VerificationGuard,
+    VerificationRequest,
 };
 use crate::segment::times::IN_SECONDS;
+use kavka_concepts::TopicPartition;
 use kavka_record::BatchHeader;
 
 /// No clock of a producer is further ahead than this.

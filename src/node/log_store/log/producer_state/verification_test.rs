@@ -2,7 +2,8 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::producer_state::{MarkerRecord, ProducerState};
-use crate::{AppendOrigin, LogError, LogOffsetMetadata, TopicPartition};
+use crate::{AppendOrigin, LogError, LogOffsetMetadata};
+use kavka_concepts::TopicPartition;
 use kavka_record::control_record::{ControlRecordType, EndTransactionMarker};
 
 const PID: i64 = 7;

@@ -33,7 +33,9 @@ use super::segment::Segments;
 use super::segment::batch_scanner::unless_damaged;
 use super::unified_log::RecoveredLog;
 use super::unified_log::epochs::EpochFile;
-use super::{LogConfig, LogError, TopicPartition, UnifiedLog};
+use super::{LogError, UnifiedLog};
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_telemetry::warn;
 
 /// Stands for the end of a walk or a check that no offset limits.

@@ -42,7 +42,8 @@ use self::transaction_index::TransactionIndex;
 use self::trusted::TrustedStretches;
 use super::dirs::open_file_cache::FileHandle;
 use super::dirs::partition_files::{DELETED_SUFFIX, FileKind, PartitionFiles};
-use super::{LogAppendInfo, LogConfig, LogOffsetMetadata};
+use super::{LogAppendInfo, LogOffsetMetadata};
+use kavka_config::LogConfig;
 use kavka_io::disk::DiskFile;
 use kavka_record::BatchHeader;
 

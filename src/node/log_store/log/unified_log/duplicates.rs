@@ -31,7 +31,6 @@ impl UnifiedLog {
     }
 
     /// If `batch` may be a retry of a forgotten one, this returns the offset below which that would lie.
-    #[doc(hidden)]
     pub fn forgotten_below(&self, batch: &BatchHeader) -> Option<i64> {
         let writer = self.writer.lock();
         writer
@@ -40,7 +39,6 @@ impl UnifiedLog {
             .forgotten_below(batch)
     }
 
-    #[doc(hidden)]
     pub fn is_retry_of(batch: &BatchHeader, original: &BatchHeader) -> bool {
         let identity = |it: &BatchHeader| {
             (
@@ -54,7 +52,6 @@ impl UnifiedLog {
     }
 
     /// The result of appending a retry of `original`.
-    #[doc(hidden)]
     pub fn duplicate_of(&self, original: &BatchHeader, leader_epoch: i32) -> LogAppendInfo {
         LogAppendInfo {
             duplicate: true,

@@ -19,7 +19,6 @@ use kavka_record::{BatchHeader, Batches, NO_TIMESTAMP};
 const LOCK_PATIENCE: Duration = Duration::from_millis(2);
 
 /// What the headers of an append's batches say about it.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct PlannedAppend {
     bytes: usize,
@@ -59,19 +58,16 @@ impl PlannedAppend {
 
 impl UnifiedLog {
     /// For a leader's append, which gives the batches their offsets.
-    #[doc(hidden)]
     pub fn append_may_wait(&self, plan: &PlannedAppend) -> bool {
         self.may_wait(plan, i32::MAX)
     }
 
     /// For the append of a mirror's batches, which keep their offsets. A gap can force a roll.
-    #[doc(hidden)]
     pub fn copy_may_wait(&self, plan: &PlannedAppend) -> bool {
         self.leaves_gap(plan) || self.append_may_wait(plan)
     }
 
     /// For a follower's append, whose batches also keep their leader epochs.
-    #[doc(hidden)]
     pub fn replication_may_wait(&self, plan: &PlannedAppend) -> bool {
         self.leaves_gap(plan)
             || plan
@@ -101,7 +97,6 @@ impl UnifiedLog {
     }
 
     /// Reads and syncs what the append will need. It leaves errors to the append, which meets them too.
-    #[doc(hidden)]
     pub fn prepare_append(&self, plan: &PlannedAppend) {
         let Some(first) = &plan.first else { return };
         let forgotten_below = self.forgotten_below(first);

@@ -114,7 +114,6 @@ impl UnifiedLog {
 
     /// True if finding or sending these records would wait for the disk. Logs are read from front to back, so
     /// the last byte stands for all.
-    #[doc(hidden)]
     pub fn is_cold(&self, start_offset: i64, max_bytes: usize, isolation: FetchIsolation) -> bool {
         let is_cached = |slice: &FileSlice| {
             !slice.file.foretells_waits() || slice.file.is_cached_at(slice.position + slice.length as u64 - 1)

@@ -18,7 +18,8 @@ use crate::cleaner::filter::LastRecord;
 use crate::dirs::partition_files::SWAP_SUFFIX;
 use crate::producer_state::ProducerStateEntry;
 use crate::segment::LogSegment;
-use crate::{LogConfig, LogError, UnifiedLog};
+use crate::{LogError, UnifiedLog};
+use kavka_config::LogConfig;
 
 const NO_SUFFIX: &str = "";
 

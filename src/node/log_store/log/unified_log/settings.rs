@@ -11,10 +11,13 @@ use parking_lot::Mutex;
 
 use super::published::Published;
 use super::retention::Retention;
+use crate::UnifiedLog;
 use crate::dirs::context::LogContext;
 use crate::validator::ValidatorConfig;
-use crate::{LogConfig, TopicPartition, UnifiedLog};
-use kavka_record::{Compression, NO_PARTITION_LEADER_EPOCH, TimestampType};
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
+use kavka_record::compression::Compression;
+use kavka_record::{NO_PARTITION_LEADER_EPOCH, TimestampType};
 
 /// The topic's configuration, and the part of it that the validator needs.
 #[derive(Debug)]

@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use super::tiered::LogOutline;
 use crate::dirs::partition_files::PartitionFiles;
 use crate::error::unless_disk_full;
-use crate::{LogError, TopicPartition, UnifiedLog};
+use crate::{LogError, UnifiedLog};
+use kavka_concepts::TopicPartition;
 use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 
 pub const TIER_MARK: &str = ".kavka_tiered";

@@ -5,7 +5,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::StoreError;
+use kavka_buckets::StoreError;
 use kavka_concepts::node_report::StoreRequest;
 
 /// A reader that still fails asks again within this time.

@@ -9,9 +9,9 @@ use tokio::sync::Semaphore;
 
 use super::format::cipher::KeyRing;
 use super::format::keys::{Object, ObjectKeys};
-use super::{Bucket, StoreError, StoreFailures, StoreResult, damaged, interrupted};
+use super::{StoreFailures, damaged, interrupted};
 use crate::RemoteSegment;
-use kavka_buckets::too_large;
+use kavka_buckets::{Bucket, StoreError, StoreResult, too_large};
 use kavka_concepts::node_report::StoreRequest;
 use kavka_config::ConfigError;
 use kavka_config::store_settings::StoreSettings;

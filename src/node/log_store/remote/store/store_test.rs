@@ -17,8 +17,9 @@ use super::format::manifest::Manifest;
 use super::test_support::*;
 use super::*;
 use crate::SegmentState;
+use kavka_buckets::StoreError;
+use kavka_concepts::TopicPartition;
 use kavka_config::store_settings::CustomFields;
-use kavka_log::TopicPartition;
 use kavka_record::{Batches, records_of};
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../../tests/golden/tiered");

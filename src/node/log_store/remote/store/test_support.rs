@@ -12,7 +12,8 @@ use uuid::Uuid;
 
 use super::*;
 use crate::SegmentState;
-use kavka_log::TopicPartition;
+use kavka_buckets::{StoreError, Upload};
+use kavka_concepts::TopicPartition;
 use kavka_log::checkpoint::format_epochs;
 use kavka_log::producer_state::snapshot::encode_snapshot;
 use kavka_record::{BatchBuilder, BatchOptions};

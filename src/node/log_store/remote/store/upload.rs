@@ -15,8 +15,9 @@ use super::format::cipher::Cipher;
 use super::format::keys::{Object, ObjectKeys};
 use super::format::manifest::Manifest;
 use super::objects::Objects;
-use super::{SegmentSource, StoreError, StoreResult, Upload, blocking};
+use super::{SegmentSource, blocking};
 use crate::RemoteSegment;
+use kavka_buckets::{StoreError, StoreResult, Upload};
 use kavka_log::SegmentIndexes;
 use kavka_record::BatchHeader;
 

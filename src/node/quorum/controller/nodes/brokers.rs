@@ -15,19 +15,20 @@ use crate::partitions::elections::{BrokerChange, registration_change};
 use crate::runtime::context::ControllerContext;
 use crate::state::{ControllerEffect, ControllerResult, ControllerState, Inputs};
 use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::feature_table::VersionRange;
 use kavka_concepts::ids::uuid_text;
-use kavka_metadata::metadata_version::{KRAFT_VERSION, MetadataVersion};
+use kavka_concepts::metadata_version::{KRAFT_VERSION, MetadataVersion};
 use kavka_metadata::partition::directory_id;
-use kavka_metadata::{BrokerRegistration, VersionRange, notes};
+use kavka_metadata::{BrokerRegistration, notes};
 use kavka_protocol::messages::broker_registration_request::Feature;
 use kavka_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
 use kavka_protocol::private_tags::FILE_SUMMARY_TAG;
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::register_broker_record::{BrokerEndpoint, BrokerFeature};
 use kavka_protocol::records::metadata::{RegisterBrokerRecord, UnregisterBrokerRecord};
 use kavka_protocol::{ApiError, ErrorCode};
-use kavka_raft::VersionedRecord;
 
 /// From this request version on a broker says whether it was shut down cleanly.
 const FIRST_VERSION_WITH_PREVIOUS_BROKER_EPOCH: i16 = 3;

@@ -5,9 +5,9 @@ use crate::test_support::*;
 use kavka_metadata::partition::directory_id;
 use kavka_protocol::messages::broker_registration_request::Feature;
 use kavka_protocol::messages::{BrokerHeartbeatRequest, BrokerId, BrokerRegistrationRequest};
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::{BrokerRegistrationChangeRecord, MetadataRecord};
 use kavka_protocol::{ApiError, ErrorCode};
-use kavka_raft::VersionedRecord;
 
 fn change(record: &VersionedRecord) -> &BrokerRegistrationChangeRecord {
     match &record.0 {
@@ -265,7 +265,7 @@ fn sole_replica_in_controlled_shutdown_stays_eligible_and_leads_again_after_a_cl
     assert_eq!((partition.leader_epoch, partition.partition_epoch), (2, 2));
     assert_eq!(
         partition.leader_recovery_state,
-        kavka_metadata::LeaderRecoveryState::Recovered
+        kavka_metadata::partition::LeaderRecoveryState::Recovered
     );
 }
 
@@ -299,7 +299,7 @@ fn sole_replica_that_crashed_leads_again_by_an_unclean_election() {
     assert_eq!((partition.leader, partition.isr), (1, vec![1]));
     assert_eq!(
         partition.leader_recovery_state,
-        kavka_metadata::LeaderRecoveryState::Recovering
+        kavka_metadata::partition::LeaderRecoveryState::Recovering
     );
 }
 

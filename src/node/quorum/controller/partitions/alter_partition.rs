@@ -5,13 +5,13 @@
 
 use super::elections::{BrokerChange, PendingChanges};
 use crate::state::{ControllerResult, ControllerState};
-use kavka_metadata::partition::directory_id;
-use kavka_metadata::{LeaderRecoveryState, PartitionRegistration, TopicImage};
+use kavka_metadata::TopicImage;
+use kavka_metadata::partition::{LeaderRecoveryState, PartitionRegistration, directory_id};
 use kavka_protocol::messages::alter_partition_request::PartitionData as Proposal;
 use kavka_protocol::messages::alter_partition_response::{PartitionData, TopicData};
 use kavka_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, BrokerId};
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::{ApiError, ErrorCode};
-use kavka_raft::VersionedRecord;
 
 /// The leader does not know the member's broker epoch, so it is not checked.
 const UNKNOWN_BROKER_EPOCH: i64 = -1;

@@ -1,6 +1,6 @@
 use super::Proposal;
 use crate::test_support::*;
-use kavka_metadata::LeaderRecoveryState;
+use kavka_metadata::partition::LeaderRecoveryState;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::ElectLeadersRequest;
 

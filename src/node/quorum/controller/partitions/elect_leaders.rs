@@ -7,8 +7,8 @@ use crate::state::{ControllerResult, ControllerState, check_batch_size};
 use crate::topic_admin::topics::{text, with_default_message};
 use kavka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kavka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::{ApiError, ErrorCode};
-use kavka_raft::VersionedRecord;
 
 impl ControllerState {
     pub fn elect_leaders(

@@ -12,12 +12,13 @@ use uuid::Uuid;
 
 use super::partition_change::{Election, PartitionChangeBuilder, PartitionChangeContext};
 use crate::state::ControllerState;
-use kavka_metadata::{BrokerRegistration, PartitionRegistration, TopicImage, notes};
+use kavka_metadata::partition::PartitionRegistration;
+use kavka_metadata::{BrokerRegistration, TopicImage, notes};
 use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::{
     BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord,
 };
-use kavka_raft::VersionedRecord;
 
 /// Values of the fields of a BrokerRegistrationChangeRecord, in which 0 changes nothing.
 const FENCE: i8 = 1;

@@ -20,10 +20,11 @@ use crate::nodes::heartbeats::BrokerIdAndEpoch;
 use crate::state::{ControllerState, MAX_RECORDS_PER_BATCH};
 use kavka_collections::stable_sort::CollectByInsert;
 use kavka_io::switches::{Rule, is_off};
+use kavka_metadata::MetadataImage;
 use kavka_metadata::lifecycle::log_report::LogReport;
-use kavka_metadata::{MetadataImage, PartitionRegistration};
+use kavka_metadata::partition::PartitionRegistration;
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::{MetadataRecord, PartitionChangeRecord};
-use kavka_raft::VersionedRecord;
 
 #[derive(Debug)]
 struct ReceivedReport {

@@ -19,8 +19,11 @@ use uuid::Uuid;
 
 use super::log_reports::LogVerdict;
 use kavka_collections::stable_sort::CollectByInsert;
-use kavka_metadata::partition::{NO_LEADER, NO_LEADER_CHANGE, NO_RECOVERY_STATE_CHANGE, is_reassignment_due};
-use kavka_metadata::{LeaderRecoveryState, MetadataVersion, PartitionRegistration};
+use kavka_concepts::metadata_version::MetadataVersion;
+use kavka_metadata::partition::{
+    LeaderRecoveryState, NO_LEADER, NO_LEADER_CHANGE, NO_RECOVERY_STATE_CHANGE, PartitionRegistration,
+    is_reassignment_due,
+};
 use kavka_protocol::records::metadata::PartitionChangeRecord;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,7 +1,8 @@
 use uuid::Uuid;
 
 use super::{Election, LogVerdict, PartitionChangeBuilder, PartitionChangeContext};
-use kavka_metadata::{LeaderRecoveryState, MetadataVersion, PartitionRegistration};
+use kavka_concepts::metadata_version::MetadataVersion;
+use kavka_metadata::partition::{LeaderRecoveryState, PartitionRegistration};
 use kavka_protocol::records::metadata::PartitionChangeRecord;
 
 const TOPIC: Uuid = Uuid::from_u128(0xa);

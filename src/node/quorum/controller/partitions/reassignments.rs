@@ -21,9 +21,9 @@ use kavka_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
 };
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::PartitionChangeRecord;
 use kavka_protocol::{ApiError, ErrorCode};
-use kavka_raft::VersionedRecord;
 
 /// The record and its version, or `None` if the partition is already as requested.
 type Reassigned = Result<Option<(PartitionChangeRecord, i16)>, ApiError>;

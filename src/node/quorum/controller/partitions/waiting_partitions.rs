@@ -7,7 +7,8 @@ use super::log_reports::is_comparable;
 use crate::state::ControllerState;
 use kavka_concepts::node_report::{Partition, TroubleKind};
 use kavka_io::clock::MonotonicMs;
-use kavka_metadata::{MetadataImage, PartitionRegistration};
+use kavka_metadata::MetadataImage;
+use kavka_metadata::partition::PartitionRegistration;
 
 /// A warning is repeated after this long, and whenever the missing brokers change.
 const REPEAT_MS: i64 = 60_000;

@@ -4,15 +4,15 @@
 //! controller left open is aborted. The number beside a record is its version.
 
 use crate::state::{ControllerResult, ControllerState};
-use kavka_metadata::image_records;
-use kavka_metadata::metadata_version::{
+use kavka_concepts::metadata_version::{
     ELIGIBLE_LEADER_REPLICAS_VERSION, MetadataVersion, MetadataVersionTooOld,
 };
+use kavka_metadata::image_records;
 use kavka_protocol::StrBytes;
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::{
     AbortTransactionRecord, BeginTransactionRecord, EndTransactionRecord, MetadataRecord,
 };
-use kavka_raft::VersionedRecord;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ActivationError {

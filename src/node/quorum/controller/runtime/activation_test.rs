@@ -2,7 +2,10 @@ use super::{ActivationError, ControllerResult};
 use crate::test_support::*;
 use kavka_protocol::records::metadata::{BeginTransactionRecord, MetadataRecord, TopicRecord};
 
-fn activation(fixture: &Fixture, bootstrap: &[kavka_raft::VersionedRecord]) -> ControllerResult<()> {
+fn activation(
+    fixture: &Fixture,
+    bootstrap: &[kavka_protocol::records::VersionedRecord],
+) -> ControllerResult<()> {
     fixture.state.activation_records(bootstrap).unwrap()
 }
 

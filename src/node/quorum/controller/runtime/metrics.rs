@@ -6,10 +6,11 @@ use super::service::ControllerService;
 use crate::partitions::log_reports::is_comparable;
 use crate::partitions::waiting_partitions::is_waiting;
 use crate::state::ControllerState;
-use kavka_metadata::{BrokerRegistration, PartitionRegistration, TopicImage};
+use kavka_metadata::partition::PartitionRegistration;
+use kavka_metadata::{BrokerRegistration, TopicImage};
 use kavka_metrics::{Histogram, Page};
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::{MetadataRecord, PartitionChangeRecord};
-use kavka_raft::VersionedRecord;
 use kavka_telemetry::warn;
 
 /// The labels of a metric that has none besides its name.

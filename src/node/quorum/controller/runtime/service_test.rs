@@ -14,22 +14,21 @@ use crate::test_support::*;
 use kavka_client::Connector;
 use kavka_config::KafkaConfig;
 use kavka_io::clock::{MonotonicMs, SystemClock};
+use kavka_metadata::lifecycle::broker_lifecycle::{BrokerLifecycleConfig, BrokerState};
 use kavka_metadata::lifecycle::broker_lifecycle_manager::BrokerLifecycleManager;
 use kavka_metadata::lifecycle::broker_lifecycle_manager::ChannelFuture;
-use kavka_metadata::{
-    BrokerLifecycleConfig, BrokerState, MetadataCache, MetadataLoader, MetadataLoaderConfig,
-};
+use kavka_metadata::{MetadataCache, MetadataLoader, MetadataLoaderConfig};
 use kavka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kavka_protocol::messages::{
     AllocateProducerIdsRequest, BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerId,
     BrokerRegistrationRequest, BrokerRegistrationResponse, ControllerRegistrationRequest,
     CreateTopicsRequest, UpdateFeaturesRequest,
 };
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::MetadataRecord;
 use kavka_protocol::{ApiError, ErrorCode};
 use kavka_raft::{
-    CommittedBatch, LeaderAndEpoch, OffsetAndEpoch, RaftError, RaftListener, ReplicaKey, VersionedRecord,
-    VoterNode, VoterSet,
+    CommittedBatch, LeaderAndEpoch, OffsetAndEpoch, RaftError, RaftListener, ReplicaKey, VoterNode, VoterSet,
 };
 
 const NODE: i32 = 1;
@@ -183,7 +182,7 @@ impl ControllerLog for MemoryRaft {
     }
 }
 
-impl kavka_metadata::loader::LoaderLog for MemoryRaft {
+impl kavka_metadata::LoaderLog for MemoryRaft {
     fn high_watermark(&self) -> Option<i64> {
         Some(self.state.lock().unwrap().high_watermark)
     }
@@ -744,9 +743,10 @@ impl RealNode {
         incarnation: u128,
         format: bool,
     ) -> Self {
+        use kavka_config::LogConfig;
         use kavka_io::disk::{Disk, SystemDisk};
-        use kavka_log::{LogConfig, LogManager, LogManagerConfig};
-        use kavka_raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
+        use kavka_log::{LogManager, LogManagerConfig};
+        use kavka_raft::files::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
         let clock: Arc<dyn kavka_io::clock::Clock> = Arc::new(SystemClock::new());
         let directory_id = directory_of(NODE);
@@ -1155,7 +1155,7 @@ fn restarted_broker_need_not_wait_for_its_old_session_once_the_old_listener_refu
 }
 
 /// Lets a broker talk to the service directly, without a router.
-impl kavka_metadata::LifecycleChannel for ControllerService {
+impl kavka_metadata::lifecycle::broker_lifecycle_manager::LifecycleChannel for ControllerService {
     fn register(
         &self,
         request: BrokerRegistrationRequest,

@@ -24,9 +24,10 @@ use crate::state::{
 use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_metadata::lifecycle::log_report::LogReport;
 use kavka_metadata::{MetadataDelta, MetadataProvenance};
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::NoOpRecord;
 use kavka_protocol::{ApiError, ErrorCode};
-use kavka_raft::{CommittedBatch, LeaderAndEpoch, RaftError, SnapshotContents, VersionedRecord};
+use kavka_raft::{CommittedBatch, LeaderAndEpoch, RaftError, SnapshotContents};
 use kavka_telemetry::{error, info, warn};
 
 /// Periodic elections come in rounds of this size, so that brokers are not flooded with leader changes.

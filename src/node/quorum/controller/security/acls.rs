@@ -14,9 +14,9 @@ use kavka_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, Del
 use kavka_protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
 };
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::{AccessControlEntryRecord, RemoveAccessControlEntryRecord};
 use kavka_protocol::{ApiError, ErrorCode};
-use kavka_raft::VersionedRecord;
 use kavka_security::acl::{AccessControlEntry, AclFilter, AddressRange, CLUSTER_NAME, ResourceType, codes};
 
 /// A response lists an ACL once for each filter that matches it, so a small request could cause a huge one.

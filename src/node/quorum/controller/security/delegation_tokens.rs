@@ -8,10 +8,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::state::{ControllerResult, ControllerState};
-use kavka_metadata::delegation_tokens::DelegationToken;
+use kavka_concepts::DelegationToken;
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::RemoveDelegationTokenRecord;
 use kavka_protocol::{ApiError, ErrorCode};
-use kavka_raft::VersionedRecord;
 use kavka_security::sasl::TokenSecret;
 
 pub struct TokenCreation {

@@ -10,14 +10,15 @@ use indexmap::IndexMap;
 use crate::state::{ControllerResult, ControllerState, check_batch_size};
 use crate::topic_admin::topics::text;
 use kavka_collections::stable_sort::CollectByInsert;
-use kavka_metadata::client_quotas::{
+use kavka_concepts::client_quotas::{
     CLIENT_ID, CONNECTION_CREATION_RATE, CONSUMER_BYTE_RATE, CONTROLLER_MUTATION_RATE, ClientQuotaEntity, IP,
-    PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, USER, quota_record,
+    PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, USER,
 };
+use kavka_metadata::client_quotas::quota_record;
 use kavka_protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
 use kavka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::{ApiError, ErrorCode};
-use kavka_raft::VersionedRecord;
 
 const QUOTA_RECORD_VERSION: i16 = 0;
 /// A value whose fraction is no larger than this counts as a whole number.

@@ -7,16 +7,16 @@ use std::collections::{BTreeMap, HashMap};
 
 use crate::state::{ControllerResult, ControllerState, Inputs};
 use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::feature_table::{Feature, SUPPORTED_FEATURES, VersionRange};
+use kavka_concepts::metadata_version::{ELIGIBLE_LEADER_REPLICAS_VERSION, KRAFT_VERSION, MetadataVersion};
+use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::java::java_order::sort_as_java_hash_map;
-use kavka_metadata::feature_table::Feature;
-use kavka_metadata::features::SUPPORTED_FEATURES;
-use kavka_metadata::metadata_version::{ELIGIBLE_LEADER_REPLICAS_VERSION, KRAFT_VERSION, MetadataVersion};
-use kavka_metadata::{ConfigResource, ConfigResourceType, VersionRange, image_records, notes};
+use kavka_metadata::{image_records, notes};
 use kavka_protocol::messages::update_features_response::UpdatableFeatureResult;
 use kavka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::NoOpRecord;
 use kavka_protocol::{ErrorCode, StrBytes};
-use kavka_raft::VersionedRecord;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum UpgradeType {

@@ -3,5 +3,4 @@
 pub(super) mod client_quotas;
 pub mod configs;
 pub mod features;
-#[doc(hidden)]
 pub mod protection;

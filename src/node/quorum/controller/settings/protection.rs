@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::configs::{AlterOperation, ResourceAlteration, ResourceChanges, configs_after};
 use kavka_concepts::copy_append::{MARK, MARK_KEY, MIRROR_STATE_TOPIC};
-use kavka_config::definition::topic_synonyms;
+use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::protected_topics::ProtectedTopics;
 use kavka_config::tiering::is_tiered;
-use kavka_config::{KafkaConfig, LogConfig, dynamic_config};
-use kavka_metadata::{ConfigResource, ConfigResourceType, MetadataImage};
+use kavka_config::{KafkaConfig, LogConfig, dynamic_config, topic_synonyms};
+use kavka_metadata::MetadataImage;
 use kavka_protocol::{ApiError, ErrorCode};
 
 type Configs = BTreeMap<String, String>;

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kavka_metadata::shared_map::SharedMap;
+use kavka_collections::shared_map::SharedMap;
 use kavka_metadata::{MetadataDelta, MetadataImage};
 
 /// The names that contain `.` or `_`, keyed by the name with every `.` replaced by `_`.

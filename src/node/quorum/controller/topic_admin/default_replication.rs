@@ -6,12 +6,13 @@
 
 use uuid::Uuid;
 
-use super::placement::UsableBroker;
 use crate::state::ControllerState;
+use kavka_concepts::ConfigResource;
+use kavka_concepts::placement::UsableBroker;
 use kavka_io::clock::MonotonicMs;
 use kavka_metadata::notes::{self, MIN_INSYNC_REPLICAS, REPLICATION_FACTOR};
-use kavka_metadata::{ConfigResource, PartitionRegistration};
-use kavka_raft::VersionedRecord;
+use kavka_metadata::partition::PartitionRegistration;
+use kavka_protocol::records::VersionedRecord;
 
 const SAFE_REPLICAS: usize = 3;
 const SAFE_MINIMUM: usize = 2;

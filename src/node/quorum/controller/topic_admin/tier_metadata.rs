@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use crate::state::ControllerState;
+use kavka_concepts::ConfigResourceType;
+use kavka_config::LogConfig;
 use kavka_config::describe::{ConfigSource, DescribedConfig};
 use kavka_config::tiering::is_tiered;
-use kavka_config::topic_config::LogConfig;
-use kavka_metadata::ConfigResourceType;
 use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use kavka_protocol::{ApiError, ErrorCode};
 

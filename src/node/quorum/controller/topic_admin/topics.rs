@@ -7,17 +7,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 
-use super::placement::{self, ControllerRandom, UsableBroker};
-use super::{tier_metadata, topic_name};
+use super::tier_metadata;
 use crate::runtime::context::ControllerContext;
 use crate::settings::protection::protected_topics;
 use crate::state::{ControllerResult, ControllerState, Inputs, check_batch_size};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
+use kavka_concepts::placement::{self, UsableBroker};
+use kavka_concepts::{ConfigResourceType, ControllerRandom, topic_name};
+use kavka_config::KafkaConfig;
 use kavka_config::describe::{self, DescribedConfig};
-use kavka_config::{KafkaConfig, topic_config};
+use kavka_config::validate_topic_config;
+use kavka_metadata::TopicImage;
 use kavka_metadata::notes::{MIN_INSYNC_REPLICAS, REPLICATION_FACTOR};
-use kavka_metadata::partition::directory_id;
-use kavka_metadata::{ConfigResourceType, LeaderRecoveryState, PartitionRegistration, TopicImage};
+use kavka_metadata::partition::{LeaderRecoveryState, PartitionRegistration, directory_id};
 use kavka_protocol::messages::TopicName;
 use kavka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kavka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
@@ -28,9 +30,10 @@ use kavka_protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::{ClearElrRecord, ConfigRecord, RemoveTopicRecord, TopicRecord};
 use kavka_protocol::{ApiError, ErrorCode, StrBytes};
-use kavka_raft::{CLUSTER_METADATA_TOPIC_NAME, VersionedRecord};
+use kavka_raft::CLUSTER_METADATA_TOPIC_NAME;
 
 const MAX_PARTITIONS_PER_REQUEST: i64 = 10_000;
 
@@ -792,7 +795,7 @@ fn creation_configs(
         ));
     }
     let no_previous_configs = BTreeMap::new();
-    topic_config::validate_topic_config(config, &no_previous_configs, &configs)
+    validate_topic_config(config, &no_previous_configs, &configs)
         .map_err(|error| invalid(error.to_string()))?;
     Ok(configs)
 }

@@ -2,8 +2,7 @@ use uuid::Uuid;
 
 use super::new_topic_id;
 use crate::test_support::*;
-use crate::topic_admin::placement::ControllerRandom;
-use kavka_metadata::ConfigResource;
+use kavka_concepts::{ConfigResource, ControllerRandom};
 use kavka_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
 };
@@ -13,9 +12,9 @@ use kavka_protocol::messages::{
     BrokerId, CreatePartitionsRequest, CreatePartitionsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
     TopicName,
 };
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::MetadataRecord;
 use kavka_protocol::{ApiError, ErrorCode};
-use kavka_raft::VersionedRecord;
 
 /// Code and message of each topic's result; the records must be none.
 fn refused(fixture: &mut Fixture, topics: Vec<CreatableTopic>) -> Vec<(ErrorCode, String)> {

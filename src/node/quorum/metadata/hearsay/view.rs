@@ -7,10 +7,8 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::partition::directory_id;
-use crate::{
-    BrokerRegistration, LocalReplicaChanges, MetadataImage, NO_LEADER, PartitionInfo, PartitionRegistration,
-};
+use crate::partition::{NO_LEADER, PartitionRegistration, directory_id};
+use crate::{BrokerRegistration, LocalReplicaChanges, MetadataImage, PartitionInfo};
 use kavka_protocol::messages::metadata_response::MetadataResponsePartition;
 use kavka_protocol::messages::{BrokerId, FetchResponse, MetadataResponse};
 

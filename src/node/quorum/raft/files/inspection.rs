@@ -24,13 +24,14 @@ use super::storage::{LEGACY_BOOTSTRAP_FILE_NAME, metadata_partition_dir};
 use crate::error::is_damage;
 use crate::machine::voters::{QuorumHistory, VoterSet};
 use crate::{BOOTSTRAP_SNAPSHOT_ID, CLUSTER_METADATA_TOPIC_ID, OffsetAndEpoch, RaftConfig, RaftError};
+use kavka_config::LogConfig;
 use kavka_io::disk::{Disk, OpenMode};
 use kavka_log::checkpoint::{
     LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, format_partition_metadata, parse_epochs,
 };
 use kavka_log::leader_epoch_cache::EpochEntry;
 use kavka_log::metadata_move::save_as_stray;
-use kavka_log::{LogConfig, LogManager, UnifiedLog};
+use kavka_log::{LogManager, UnifiedLog};
 use kavka_telemetry::{error, warn};
 
 const CANNOT_FETCH: &str = "This controller knows of no other, so it keeps its files and does not start. Restore \

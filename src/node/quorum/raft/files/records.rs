@@ -6,7 +6,8 @@
 use bytes::{Bytes, BytesMut};
 
 use super::control::ControlRecord;
-use crate::{CommittedBatch, MetadataRecord, OffsetAndEpoch, VersionedRecord};
+use crate::{CommittedBatch, MetadataRecord, OffsetAndEpoch};
+use kavka_protocol::records::VersionedRecord;
 use kavka_record::reader::DECODED_SIZE_MAX;
 use kavka_record::{
     BatchBuilder, BatchHeader, BatchOptions, Batches, RecordError, crc_is_valid, records_of_bounded,

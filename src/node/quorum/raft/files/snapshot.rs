@@ -18,8 +18,9 @@ use super::control::ControlRecord;
 use super::metadata_log::MetadataLog;
 use super::records::{self, DecodedBatch};
 use crate::machine::voters::VoterSet;
-use crate::{CommittedBatch, OffsetAndEpoch, RaftError, SnapshotContents, VersionedRecord};
+use crate::{CommittedBatch, OffsetAndEpoch, RaftError, SnapshotContents};
 use kavka_io::disk::{Disk, DiskFile, OpenMode};
+use kavka_protocol::records::VersionedRecord;
 use kavka_record::{BatchHeader, RECORD_BATCH_OVERHEAD, crc_is_valid};
 
 const SUFFIX: &str = ".checkpoint";

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 
+use crate::RaftError;
 use crate::files::control::ControlRecord;
 use crate::files::records::{self, MAX_BATCH_SIZE_BYTES};
-use crate::{RaftError, VersionedRecord};
+use kavka_protocol::records::VersionedRecord;
 
 /// Kafka also lets ten full batches wait.
 const PENDING_BYTES_MAX: usize = 10 * MAX_BATCH_SIZE_BYTES;

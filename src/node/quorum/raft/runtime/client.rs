@@ -24,7 +24,7 @@ use crate::machine::voters::{QuorumHistory, VoterSet};
 use crate::network::transport::RaftTransport;
 use crate::{
     BOOTSTRAP_SNAPSHOT_ID, LeaderAndEpoch, MetadataRecord, OffsetAndEpoch, RaftConfig, RaftError,
-    RaftListener, VersionedRecord,
+    RaftListener,
 };
 use kavka_client::{Connector, ControllerNode, Traffic};
 use kavka_concepts::clocks::NodeClock;
@@ -33,6 +33,7 @@ use kavka_io::disk::Disk;
 use kavka_io::threads::{self, Thread};
 use kavka_log::UnifiedLog;
 use kavka_metrics::Page;
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::{ApiError, ErrorCode};
 
 /// What the handles and the driver share.
@@ -209,20 +210,17 @@ impl RaftClient {
 
     /// Counts the turns of the raft thread in which this node had all that is committed. The count stands
     /// still if the node is cut off, stores nothing, or hangs on its disk.
-    #[doc(hidden)]
     pub fn caught_up_turns(&self) -> u64 {
         self.shared.status.lock().caught_up_turns
     }
 
     /// True if the disk is so full that this node stores no metadata.
-    #[doc(hidden)]
     pub fn lacks_room(&self) -> bool {
         self.shared.log.lacks_room()
     }
 
     /// While the log lives on the reserve, it is shortened at each snapshot. Its last two stretches between
     /// snapshots stay, and must leave most of the reserve to the snapshots and to a burst of changes.
-    #[doc(hidden)]
     pub fn bytes_between_snapshots_max(&self) -> Option<usize> {
         let left = self.shared.log.room_while_short(self.is_voter())?;
         let bytes = if self.lacks_room() { 1 } else { left / 8 };

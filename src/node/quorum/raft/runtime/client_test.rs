@@ -16,10 +16,11 @@ use crate::files::snapshot::snapshot_path;
 use crate::machine::rpc::{MetadataFetch, SnapshotFetch};
 use crate::test_support::*;
 use crate::{CommittedBatch, ReplicaKey};
+use kavka_config::LogConfig;
 use kavka_io::clock::SystemClock;
 use kavka_io::disk::SystemDisk;
 use kavka_io::sim_disk::{SimDisk, SimOperation};
-use kavka_log::{LogConfig, LogManager, LogManagerConfig};
+use kavka_log::{LogManager, LogManagerConfig};
 use kavka_protocol::records::metadata::MetadataRecord;
 use kavka_record::Batches;
 

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::Partition;
 use kavka_collections::shared_map::SharedMap;
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 
 #[derive(Clone)]
 pub(crate) enum HostedPartition {

@@ -14,8 +14,8 @@ use indexmap::IndexSet;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 
+use kavka_concepts::TopicPartition;
 use kavka_io::threads;
-use kavka_log::TopicPartition;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum QueueId {

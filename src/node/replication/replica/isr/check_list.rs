@@ -8,7 +8,7 @@
 
 use parking_lot::Mutex;
 
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 
 /// Every partition gets its turn within this many checks.
 const CHECKS_PER_ROUND: usize = 30;

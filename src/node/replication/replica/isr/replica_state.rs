@@ -21,8 +21,8 @@ use crate::ReplicaError;
 use crate::sessions::idle_fetches::{IdleFetches, IdleFetchesGuard, LastRequestTime};
 use kavka_io::clock::MonotonicMs;
 use kavka_log::LogOffsetMetadata;
-use kavka_metadata::partition::{directory_id, is_reassignment_due};
-use kavka_metadata::{ClusterImage, NO_LEADER, PartitionRegistration};
+use kavka_metadata::ClusterImage;
+use kavka_metadata::partition::{NO_LEADER, PartitionRegistration, directory_id, is_reassignment_due};
 
 /// Fetch requests before version 15 do not carry the follower's broker epoch.
 pub const UNKNOWN_BROKER_EPOCH: i64 = -1;

@@ -1,7 +1,7 @@
 //! Epoch checks, ISR sizes and high watermark rules.
 
 use super::*;
-use kavka_metadata::cluster::BrokerRegistration;
+use kavka_metadata::BrokerRegistration;
 use kavka_protocol::records::metadata::RegisterBrokerRecord;
 
 fn registration(replicas: &[i32], isr: &[i32], epoch: i32) -> Arc<PartitionRegistration> {

@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use crate::context::ReplicationContext;
 use crate::{PartitionKey, ReplicaManager};
-use kavka_log::{TopicPartition, UnifiedLog};
+use kavka_concepts::TopicPartition;
+use kavka_log::UnifiedLog;
+use kavka_metadata::MetadataImage;
 use kavka_metadata::lifecycle::log_report::{LogReport, START_OF_A_DAMAGED_LOG};
 use kavka_metadata::lifecycle::log_report_board::LogReportBoard;
-use kavka_metadata::{MetadataImage, PartitionRegistration};
+use kavka_metadata::partition::PartitionRegistration;
 
 impl ReplicationContext {
     /// Replaces the partition's report, which heartbeats carry. Only a partition without a leader and with

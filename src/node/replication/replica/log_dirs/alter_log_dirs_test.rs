@@ -381,7 +381,7 @@ fn deleted_key_does_not_come_back_with_a_copy_whose_directory_was_offline() {
 
     // Once for the value, once for the tombstone.
     let log = logs.get(&topic_partition("t")).unwrap();
-    log.update_config(kavka_log::LogConfig {
+    log.update_config(kavka_config::LogConfig {
         min_cleanable_dirty_ratio: 0.0,
         delete_retention_ms: 0,
         ..(*log.config()).clone()

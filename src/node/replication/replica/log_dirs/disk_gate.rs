@@ -368,7 +368,6 @@ impl DiskGate {
     }
 
     /// Runs `work` inline, unless no slot is free or it `is_slow`. That question is asked within the slot.
-    #[doc(hidden)]
     pub async fn run_unless_slow<T: Send + 'static>(
         &self,
         log_dir: &Path,

@@ -9,7 +9,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::read::ReadMode;
 use super::{Partition, PartitionRead, ReadLimits};
-use crate::{DiskGate, FetchIsolation, FetchParams, FetchPartition, ReplicaError};
+use crate::log_dirs::disk_gate::DiskGate;
+use crate::{FetchParams, FetchPartition, ReplicaError};
+use kavka_log::FetchIsolation;
 
 /// These stand in place of the offset from which records were last read ahead.
 pub(super) const NOT_READ_AHEAD: i64 = -1;

@@ -44,7 +44,6 @@ impl Partition {
     /// True if a follower that could be elected has not fetched since `since_ms`, and does not do so now. Its
     /// fetch may just be waiting here, for as long as its own `replica.fetch.wait.max.ms` says. So a round of
     /// confirmation ends that wait first.
-    #[doc(hidden)]
     pub async fn has_lost_touch_since(&self, since_ms: MonotonicMs) -> bool {
         match self.leader_state() {
             Ok(mut state) if state.has_silent_successor(since_ms) => state.begin_confirmation(),

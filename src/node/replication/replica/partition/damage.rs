@@ -8,8 +8,8 @@
 use bytes::Bytes;
 
 use super::Partition;
-use crate::{FetchIsolation, ReplicaError};
-use kavka_log::{LogError, UnifiedLog};
+use crate::ReplicaError;
+use kavka_log::{FetchIsolation, LogError, UnifiedLog};
 
 impl Partition {
     /// Turns the error of a read into the one that its request gets.

@@ -9,7 +9,7 @@ use super::Partition;
 use crate::isr::replica_state::PartitionState;
 use kavka_io::switches::{Rule, is_off};
 use kavka_log::{DurableEndListener, UnifiedLog};
-use kavka_metadata::PartitionRegistration;
+use kavka_metadata::partition::PartitionRegistration;
 
 impl Partition {
     /// Comes before `registration` makes this replica the leader. An idle log needs no sync, so that the busy

@@ -81,9 +81,10 @@ use crate::isr::replica_state::PartitionState;
 use crate::metrics::ClientTraffic;
 use crate::waiting::purgatory::WaitList;
 use crate::{ReplicaError, TopicIdPartition, throttle};
-use kavka_log::{LogConfig, LogError, TopicPartition, UnifiedLog};
-use kavka_metadata::partition::directory_id;
-use kavka_metadata::{LeaderRecoveryState, PartitionRegistration};
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
+use kavka_log::{LogError, UnifiedLog};
+use kavka_metadata::partition::{LeaderRecoveryState, PartitionRegistration, directory_id};
 use kavka_telemetry::debug;
 
 /// Receives a partition's events in order, on the thread that causes them. The coordinators implement it.

@@ -10,9 +10,9 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Partition, ReadLimits};
+use crate::ReplicaError;
 use crate::tiering::{RemoteFetch, Tiering};
-use crate::{FetchIsolation, ReplicaError};
-use kavka_log::{LogAppendInfo, UnifiedLog};
+use kavka_log::{FetchIsolation, LogAppendInfo, UnifiedLog};
 use kavka_record::{BatchHeader, Batches};
 
 /// The connection's next request waits for the search.

@@ -103,7 +103,6 @@ impl<'a> OpenFetch<'a> {
 
     /// Visits the topic of each idle partition, if there are any and `is_due` agrees. That costs as much as
     /// the session is large, so it must be rare.
-    #[doc(hidden)]
     pub fn visit_idle_topics(&self, is_due: impl FnOnce() -> bool, visit: &mut dyn FnMut(&Arc<str>)) {
         if self.session.as_ref().is_some_and(SessionFetch::has_idle) && is_due() {
             let mut shard = self.manager.fetch_sessions().shard_of(self.session_id);

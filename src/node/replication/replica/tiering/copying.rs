@@ -13,11 +13,12 @@ use super::metrics::{Lags, TierMeter};
 use super::rounds::{on_disk, outline_of};
 use super::{Job, TierError, Tiering, new_segment_id, warn_of_failure};
 use crate::{Partition, ReplicaManager};
+use kavka_buckets::{StoreError, StoreResult};
 use kavka_concepts::node_report::StoreRequest;
 use kavka_log::{SegmentCopy, SegmentIndexes};
 use kavka_remote::events::Event;
 use kavka_remote::planner::Situation;
-use kavka_remote::store::{SegmentSource, StoreError, StoreResult};
+use kavka_remote::store::SegmentSource;
 use kavka_remote::{RemoteSegment, SegmentState};
 use kavka_telemetry::debug;
 

@@ -56,6 +56,7 @@ use uuid::Uuid;
 use super::broker_producer::BrokerProducer;
 use super::throttle::ReplicationThrottle;
 use super::{ClusterLinks, PartitionKey, ProducerIdAllocator, ReplicaError, ReplicaManager};
+use kavka_buckets::StoreError;
 use kavka_client::ClientError;
 use kavka_config::CurrentConfig;
 use kavka_config::tiering::TierPolicy;
@@ -64,7 +65,7 @@ use kavka_log::LogError;
 use kavka_metadata::MetadataCache;
 use kavka_protocol::ApiError;
 use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
-use kavka_remote::store::{SegmentStore, StoreError};
+use kavka_remote::store::SegmentStore;
 use kavka_telemetry::{log_limiter::LogLimiter, warn};
 
 pub(crate) use reading::RemoteFetch;

@@ -14,13 +14,14 @@ use super::metrics::TierMeter;
 use super::{NO_CATALOG, TierError, Tiering, warn_of_failure};
 use crate::partition::ReadLimits;
 use crate::{OffsetResult, OffsetSpec, PartitionKey};
+use kavka_buckets::StoreError;
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::node_report::StoreRequest;
 use kavka_io::disk::FileSlice;
 use kavka_log::leader_epoch_cache::EpochEntry;
 use kavka_log::{AbortedTransaction, AbortedTxn, FetchIsolation, TimestampAndOffset, UnifiedLog};
 use kavka_remote::catalog::{Piece, RemoteLog};
-use kavka_remote::store::{ReadRequest, RemoteRead, StoreError};
+use kavka_remote::store::{ReadRequest, RemoteRead};
 
 /// For this long after the start, a missing catalog is no reason for a warning.
 const START_PATIENCE_MS: i64 = 30_000;

@@ -8,8 +8,9 @@ use tokio::time::Instant;
 pub use crate::partition::copies::CopyRefusal;
 use crate::waiting::purgatory::{Watermark, wait_for_all};
 use crate::{Partition, ReplicaError, ReplicaManager};
+use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
-use kavka_log::{PlannedAppend, TopicPartition};
+use kavka_log::PlannedAppend;
 use kavka_record::effort::BRIEF_WORK_MAX;
 
 /// What a byte costs, for its checksum and its write.
@@ -50,7 +51,6 @@ impl WrittenCopy {
 
 impl ReplicaManager {
     /// Returns a result for each entry, in their order. An entry that is refused already stays so.
-    #[doc(hidden)]
     pub async fn append_copies(
         &self,
         entries: Vec<Result<(TopicPartition, CopyAppend), CopyRefusal>>,

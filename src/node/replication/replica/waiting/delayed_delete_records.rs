@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::waiting::purgatory::{Watermark, wait_for_all};
 use crate::{Partition, ReplicaError, ReplicaManager};
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 use kavka_protocol::internal_topics;
 use kavka_telemetry::debug;
 

@@ -2,7 +2,6 @@
 //!
 //! `purgatory` wakes a request when a partition has an event. Each other file is one kind of request.
 
-#[doc(hidden)]
 pub mod delayed_copy;
 pub mod delayed_delete_records;
 pub mod delayed_fetch;

@@ -4,10 +4,10 @@
 
 use uuid::Uuid;
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_protocol::StrBytes;
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse};
-use kavka_record::Compression;
+use kavka_protocol::{ApiError, StrBytes};
+use kavka_record::compression::Compression;
 
 /// In order of preference: a client compresses its metrics with the first of these that it supports.
 const CODECS: [Compression; 4] = [

@@ -2,8 +2,9 @@
 //!
 //! A payload that cannot be inflated within `telemetry.max.bytes`, or cannot be read, gets INVALID_RECORD.
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_client_metrics::Push;
+use kavka_protocol::ApiError;
 use kavka_protocol::messages::{PushTelemetryRequest, PushTelemetryResponse};
 
 pub(crate) async fn handle(

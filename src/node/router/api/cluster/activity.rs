@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::{ApiError, Broker, ListenerScope, RequestContext};
+use crate::{Broker, ListenerScope, RequestContext};
 use kavka_activity::bounds::CUT_MARK;
 use kavka_activity::trail::HIDDEN;
 use kavka_client::Address;
@@ -13,7 +13,7 @@ use kavka_concepts::activity::changes::{Deed, ResourceKind};
 use kavka_concepts::activity::clients::NodeClients;
 use kavka_concepts::activity::{ActivityAnswer, ActivityQuestion, ActivityRequest};
 use kavka_protocol::messages::DescribeClusterRequest;
-use kavka_protocol::{ApiKey, ErrorCode};
+use kavka_protocol::{ApiError, ApiKey, ErrorCode};
 use kavka_security::acl::AclOperation::{self, Alter, ClusterAction, Describe, DescribeConfigs};
 use kavka_security::acl::ResourceType;
 

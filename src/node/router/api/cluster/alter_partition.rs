@@ -2,7 +2,8 @@
 //!
 //! - 3: each member of the ISR comes with its broker epoch (KIP-903).
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ApiError;
 use kavka_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
 use kavka_security::acl::AclOperation;
 

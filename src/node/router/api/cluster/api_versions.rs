@@ -7,14 +7,14 @@
 //! A newer version is answered in version 0, with UNSUPPORTED_VERSION and the range of ApiVersions itself.
 
 use crate::table::{self, ApiRow};
-use crate::{ApiError, ErrorResponse, ListenerScope, Reply, RequestContext};
-use kavka_metadata::features::SUPPORTED_FEATURES;
-use kavka_metadata::metadata_version::KRAFT_VERSION;
-use kavka_metadata::{MetadataImage, MetadataVersion};
+use crate::{ErrorResponse, ListenerScope, Reply, RequestContext};
+use kavka_concepts::feature_table::SUPPORTED_FEATURES;
+use kavka_concepts::metadata_version::{KRAFT_VERSION, MetadataVersion};
+use kavka_metadata::MetadataImage;
 use kavka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kavka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use kavka_protocol::private_tags::{COPY_TAG, PRINCIPAL_TAG};
-use kavka_protocol::{ApiKey, ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
 
 pub async fn handle(
     context: &RequestContext,

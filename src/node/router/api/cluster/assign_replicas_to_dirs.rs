@@ -1,6 +1,7 @@
 //! AssignReplicasToDirs (key 73), version 0: a broker reports the log directories of its replicas (KIP-858).
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ApiError;
 use kavka_protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
 use kavka_security::acl::AclOperation;
 

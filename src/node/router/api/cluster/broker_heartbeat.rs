@@ -3,7 +3,8 @@
 //!
 //! Version 1 adds offline log directories (KIP-858), and 2 adds cordoned ones (KIP-1066).
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ApiError;
 use kavka_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use kavka_security::acl::AclOperation;
 

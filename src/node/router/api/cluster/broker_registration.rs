@@ -3,7 +3,8 @@
 //! Version 2 adds its log directories (KIP-858), 3 the epoch of its last clean shutdown (KIP-966), and 4
 //! features whose lowest level is 0.
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ApiError;
 use kavka_protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 use kavka_security::acl::AclOperation;
 

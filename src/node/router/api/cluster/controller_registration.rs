@@ -1,6 +1,7 @@
 //! ControllerRegistration (key 70), version 0: a controller announces its endpoints and features (KIP-919).
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ApiError;
 use kavka_protocol::messages::{ControllerRegistrationRequest, ControllerRegistrationResponse};
 use kavka_security::acl::AclOperation;
 

@@ -5,13 +5,13 @@
 
 use super::troubles;
 use crate::topics::cluster_view::{BrokerNode, ClusterView};
-use crate::{ApiError, ErrorResponse, ListenerScope, Reply, RequestContext};
+use crate::{ErrorResponse, ListenerScope, Reply, RequestContext};
 use kavka_concepts::activity::ActivityRequest;
 use kavka_concepts::node_report::NodeReport;
 use kavka_concepts::rehearsal;
 use kavka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kavka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::AclOperation;
 
 // The endpoint types.

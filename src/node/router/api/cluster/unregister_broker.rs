@@ -1,8 +1,8 @@
 //! UnregisterBroker (key 64), version 0: removes the registration of a decommissioned broker.
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_protocol::StrBytes;
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use kavka_protocol::{ApiError, StrBytes};
 use kavka_security::acl::AclOperation;
 
 pub async fn handle(

@@ -1,8 +1,8 @@
 //! UnregisterController (key 94), version 0: removes the registration of a decommissioned controller.
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_protocol::StrBytes;
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
+use kavka_protocol::{ApiError, StrBytes};
 use kavka_security::acl::AclOperation;
 
 pub async fn handle(

@@ -3,9 +3,9 @@
 //! Version 0 cannot downgrade: its flag is ignored, as in Kafka. Version 1 adds upgrade types and
 //! `validate_only`. Version 2 has one result for the whole request.
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_protocol::StrBytes;
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use kavka_protocol::{ApiError, StrBytes};
 use kavka_security::acl::AclOperation;
 
 pub async fn handle(

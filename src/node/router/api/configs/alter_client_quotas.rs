@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_concepts::client_quotas::IP;
 use kavka_io::threads;
-use kavka_metadata::client_quotas::IP;
 use kavka_protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
 use kavka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_quota::address;
 use kavka_security::acl::AclOperation;
 

@@ -2,7 +2,8 @@
 
 use super::config_changes::{self, ConfigChanges, resource_response};
 use crate::pipeline::forwarding;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ApiError;
 use kavka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse as ResourceResponse;
 use kavka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, alter_configs_request, alter_configs_response,

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_collections::stable_sort::StableSort;
-use kavka_metadata::client_quotas::{CLIENT_ID, ClientQuotaEntity, IP, USER};
+use kavka_concepts::client_quotas::{CLIENT_ID, ClientQuotaEntity, IP, USER};
 use kavka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kavka_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use kavka_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 const MATCH_TYPE_EXACT: i8 = 0;

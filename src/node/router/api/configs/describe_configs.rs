@@ -6,17 +6,18 @@
 use std::collections::{BTreeMap, HashSet};
 
 use crate::pipeline::repeats::Repeats;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_concepts::{ConfigResource, ConfigResourceType, topic_name};
 use kavka_config::describe::{self, ConfigSource, ConfigSynonym, DescribedConfig};
 use kavka_config::{ConfigError, KafkaConfig, client_metrics_config, documentation};
-use kavka_controller::topic_admin::{tier_metadata, topic_name};
-use kavka_metadata::{ConfigResource, ConfigResourceType, MetadataImage};
+use kavka_controller::topic_admin::tier_metadata;
+use kavka_metadata::MetadataImage;
 use kavka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kavka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use kavka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::AclOperation;
 
 /// The handler yields after this many resources, which take a few milliseconds.

@@ -2,7 +2,8 @@
 //! `config_changes` does the work.
 
 use super::config_changes::{self, ConfigChanges, resource_response};
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ApiError;
 use kavka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 pub async fn handle(

@@ -3,11 +3,12 @@
 //! Version 0 lists only client metrics subscriptions. Version 1 lists the requested types, or all of them.
 
 use crate::topics::cluster_view::ClusterView;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_metadata::{ConfigResourceType, MetadataImage};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_concepts::ConfigResourceType;
+use kavka_metadata::MetadataImage;
 use kavka_protocol::messages::list_config_resources_response::ConfigResource;
 use kavka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::AclOperation;
 
 /// The response lists the types in this order.

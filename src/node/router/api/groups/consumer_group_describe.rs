@@ -3,10 +3,10 @@
 //! Version 1 adds the protocol of each member (KIP-1099). The request needs `group.version` 1.
 
 use crate::groups::describing::{Description, common_description_methods, describe};
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use kavka_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, GroupId};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 pub async fn handle(
     context: &RequestContext,

@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use crate::context::ClientInformation;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 /// librdkafka (seen in 2.15.1) leaves its group for good if `unsubscribe()` and `subscribe()` are called

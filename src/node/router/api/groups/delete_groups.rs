@@ -3,10 +3,10 @@
 //! Version 3 adds error messages and GROUP_DELETION_FAILED, for which older ones get UNKNOWN_SERVER_ERROR.
 
 use crate::pipeline::repeats::each_once;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_protocol::ErrorCode;
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kavka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
+use kavka_protocol::{ApiError, ErrorCode};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(

@@ -4,10 +4,10 @@
 //! - From version 6 an unknown group gets GROUP_ID_NOT_FOUND; before, it is only called Dead (KIP-1043).
 
 use crate::pipeline::repeats::{as_named, each_once};
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_protocol::ErrorCode;
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::describe_groups_response::DescribedGroup;
 use kavka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
+use kavka_protocol::{ApiError, ErrorCode};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(

@@ -1,9 +1,9 @@
 //! What ConsumerGroupDescribe and ShareGroupDescribe have in common: the order of the groups, and the ACLs.
 
+use crate::RequestContext;
 use crate::pipeline::repeats::{as_named, each_once};
-use crate::{ApiError, RequestContext};
 use kavka_protocol::messages::GroupId;
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 const HIDDEN_TOPICS_MESSAGE: &str =

@@ -12,13 +12,13 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
 use crate::topics::auto_topic_creation;
 use crate::topics::cluster_view::{BrokerNode, ClusterView};
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::internal_topics::{
     GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
 };
 use kavka_protocol::messages::find_coordinator_response::Coordinator;
 use kavka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 const NO_NODE: i32 = -1;

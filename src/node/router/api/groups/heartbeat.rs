@@ -2,7 +2,8 @@
 //!
 //! Version 3 adds static members (KIP-345).
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ApiError;
 use kavka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
 pub async fn handle(

@@ -5,10 +5,10 @@
 //! - Version 5 adds static members (KIP-345), 7 the protocol type, and 8 a reason.
 //! - From version 9 the leader can be told to skip the assignment (KIP-814).
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_coordinator::group::{JoiningClient, random_uuid};
-use kavka_protocol::StrBytes;
 use kavka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
+use kavka_protocol::{ApiError, StrBytes};
 
 pub async fn handle(
     context: &RequestContext,

@@ -3,7 +3,8 @@
 //! - Versions 0 to 2 name one member, whose error becomes that of the response.
 //! - Version 3 names many members, static ones by instance id (KIP-345). Version 5 adds a reason (KIP-800).
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ApiError;
 use kavka_protocol::messages::leave_group_request::MemberIdentity;
 use kavka_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 use kavka_security::acl::{AclOperation, ResourceType};

@@ -2,7 +2,8 @@
 //!
 //! Version 4 adds group states (KIP-518) and version 5 group types (KIP-848), each with a filter.
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ApiError;
 use kavka_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use kavka_security::acl::{AclOperation, ResourceType};
 

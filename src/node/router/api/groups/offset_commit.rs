@@ -5,7 +5,8 @@
 //! - Version 9 adds member epochs and GROUP_ID_NOT_FOUND, and 10 names topics by id (KIP-848).
 
 use super::committed_topics::{CommitResults, CommitTopic};
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ApiError;
 use kavka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
 pub async fn handle(

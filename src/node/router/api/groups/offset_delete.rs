@@ -4,9 +4,8 @@
 
 use indexmap::IndexMap;
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_metadata::MetadataImage;
-use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
@@ -14,6 +13,7 @@ use kavka_protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 use kavka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse, TopicName};
+use kavka_protocol::{ApiError, ErrorCode};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(

@@ -8,7 +8,7 @@ use std::collections::HashSet;
 
 use crate::pipeline::repeats::{ENTRY_BYTES, Repeats};
 use crate::topics::cut_off;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_metadata::MetadataImage;
 use kavka_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
@@ -18,7 +18,7 @@ use kavka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use kavka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, TopicName};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 /// A group's response with less offset metadata than this is not huge, whatever it repeats. So it is spared

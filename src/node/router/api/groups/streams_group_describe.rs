@@ -5,10 +5,10 @@
 //! `streams.version` 1.
 
 use crate::pipeline::repeats::{as_named, each_once};
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::streams_group_describe_response::DescribedGroup;
 use kavka_protocol::messages::{GroupId, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
-use kavka_protocol::{Encodable, ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, Encodable, ErrorCode, StrBytes};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 const HIDDEN_TOPICS_MESSAGE: &str =

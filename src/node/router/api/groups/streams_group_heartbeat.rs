@@ -8,13 +8,13 @@
 use indexmap::IndexSet;
 
 use crate::topics::auto_topic_creation;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_controller::topic_admin::topic_name;
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_concepts::topic_name;
 use kavka_coordinator::group::{HeartbeatResult, StreamsClient};
 use kavka_protocol::internal_topics::is_internal;
 use kavka_protocol::messages::streams_group_heartbeat_request::Topology;
 use kavka_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 const FAILURES_SHOWN: usize = 3;

@@ -3,11 +3,11 @@
 //!
 //! The request needs `streams.version` 1, and `group.streams.topology.description.plugin.class` must be set.
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_protocol::ErrorCode;
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::{
     StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
 };
+use kavka_protocol::{ApiError, ErrorCode};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(

@@ -3,9 +3,9 @@
 //! - Version 3 adds static members (KIP-345).
 //! - Version 5 requires the protocol type and name (KIP-559).
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_protocol::ErrorCode;
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
+use kavka_protocol::{ApiError, ErrorCode};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
+use crate::RequestContext;
 use crate::context::IN_PROCESS_CONNECTION_ID;
-use crate::{ApiError, RequestContext};
-use kavka_metadata::ConfigResourceType;
+use kavka_concepts::ConfigResourceType;
 use kavka_metadata::MetadataImage;
-use kavka_protocol::{ApiKey, ErrorCode};
+use kavka_protocol::{ApiError, ApiKey, ErrorCode};
 use kavka_security::acl::{AclOperation, Authorizer, CLUSTER_NAME, ClientIdentity, Requester, ResourceType};
 use kavka_telemetry::{Level, debug, enabled, info, trace};
 
@@ -289,7 +289,8 @@ mod authorization_test {
     /// handler that forgets to authorize only if the handler's request is in that file.
     #[test]
     fn every_request_is_compared_with_apache_kafka_for_a_client_without_permissions() {
-        let recorded = include_str!("../../../../../compat-tests/security/expected/permissions.txt");
+        let recorded =
+            include_str!("../../../../../compat-tests/security/access-control/expected/permissions.txt");
         for (scope, role) in [
             (ListenerScope::Broker, "broker"),
             (ListenerScope::Controller, "controller"),

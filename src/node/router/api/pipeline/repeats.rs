@@ -4,9 +4,8 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 
-use crate::ApiError;
 use kavka_protocol::messages::GroupId;
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 /// Repeats are measured in entries, such as a member or a config. This is the rough size of one.
 pub(crate) const ENTRY_BYTES: usize = 200;

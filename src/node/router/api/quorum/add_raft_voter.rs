@@ -4,11 +4,11 @@
 //! use that (KIP-1186).
 
 use super::quorum_messages::{change_voters, endpoints};
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_protocol::StrBytes;
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
+use kavka_protocol::{ApiError, StrBytes};
 use kavka_raft::ReplicaKey;
-use kavka_raft::rpc::{AddVoter, RaftRequest};
+use kavka_raft::machine::rpc::{AddVoter, RaftRequest};
 use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 pub async fn handle(

@@ -3,12 +3,12 @@
 //! - 1: directory ids and the leader's endpoints (KIP-853).
 
 use super::quorum_messages::{election_response, endpoints, metadata_partition, voter_key};
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_protocol::ErrorCode;
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::{
     BeginQuorumEpochRequest, BeginQuorumEpochResponse, begin_quorum_epoch_response,
 };
-use kavka_raft::rpc::{BeginEpoch, RaftRequest};
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_raft::machine::rpc::{BeginEpoch, RaftRequest};
 use kavka_security::acl::AclOperation;
 
 pub async fn handle(

@@ -5,14 +5,14 @@
 
 use super::quorum_messages::metadata_partition;
 use crate::cluster::troubles;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_concepts::node_report::NodeReport;
 use kavka_protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
 use kavka_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse, TopicName};
-use kavka_protocol::{ErrorCode, StrBytes};
-use kavka_raft::rpc::{QuorumDescription, RaftRequest, RaftResponse, ReplicaStatus};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_raft::machine::rpc::{QuorumDescription, RaftRequest, RaftResponse, ReplicaStatus};
 use kavka_raft::{CLUSTER_METADATA_TOPIC_NAME, RaftEndpoint};
 use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 

@@ -5,11 +5,11 @@
 use uuid::Uuid;
 
 use super::quorum_messages::{election_response, endpoints, metadata_partition};
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_protocol::ErrorCode;
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::{EndQuorumEpochRequest, EndQuorumEpochResponse, end_quorum_epoch_response};
+use kavka_protocol::{ApiError, ErrorCode};
 use kavka_raft::ReplicaKey;
-use kavka_raft::rpc::{EndEpoch, RaftRequest};
+use kavka_raft::machine::rpc::{EndEpoch, RaftRequest};
 use kavka_security::acl::AclOperation;
 
 pub async fn handle(

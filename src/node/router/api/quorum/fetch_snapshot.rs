@@ -3,11 +3,11 @@
 //! - 1: the replica's directory id and the leader's endpoint (KIP-853).
 
 use super::quorum_messages::node_endpoints;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_protocol::ErrorCode;
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::fetch_snapshot_response::{self, PartitionSnapshot, TopicSnapshot};
 use kavka_protocol::messages::{FetchSnapshotRequest, FetchSnapshotResponse, TopicName};
-use kavka_raft::rpc::{CurrentLeader, RaftRequest, RaftResponse, SnapshotFetch};
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_raft::machine::rpc::{CurrentLeader, RaftRequest, RaftResponse, SnapshotFetch};
 use kavka_raft::{CLUSTER_METADATA_TOPIC_NAME, OffsetAndEpoch, ReplicaKey, metadata_topic_name};
 use kavka_security::acl::AclOperation;
 

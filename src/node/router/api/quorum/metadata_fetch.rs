@@ -8,14 +8,14 @@
 use bytes::Bytes;
 
 use super::quorum_messages::node_endpoints;
-use crate::{ApiError, Reply, RequestContext};
-use kavka_protocol::ErrorCode;
+use crate::{Reply, RequestContext};
 use kavka_protocol::messages::fetch_request::FetchPartition;
 use kavka_protocol::messages::fetch_response::{
     self, EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, PartitionData, SnapshotId,
 };
 use kavka_protocol::messages::{FetchRequest, FetchResponse};
-use kavka_raft::rpc::{FetchAnswer, FetchContent, MetadataFetch, RaftRequest, RaftResponse};
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_raft::machine::rpc::{FetchAnswer, FetchContent, MetadataFetch, RaftRequest, RaftResponse};
 use kavka_raft::{CLUSTER_METADATA_TOPIC_ID, ReplicaKey, metadata_topic_name};
 use kavka_security::acl::AclOperation;
 

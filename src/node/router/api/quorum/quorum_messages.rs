@@ -4,11 +4,11 @@
 
 use uuid::Uuid;
 
-use crate::{ApiError, RequestContext};
+use crate::RequestContext;
 use kavka_protocol::messages::BrokerId;
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_raft::ReplicaKey;
-use kavka_raft::rpc::{CurrentLeader, RaftRequest, RaftResponse, VoterKey};
+use kavka_raft::machine::rpc::{CurrentLeader, RaftRequest, RaftResponse, VoterKey};
 
 /// The only partition of a request, or `None` if the request is not about exactly the metadata partition.
 macro_rules! metadata_partition {

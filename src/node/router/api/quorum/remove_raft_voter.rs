@@ -1,11 +1,11 @@
 //! RemoveRaftVoter (key 81), version 0: makes a voter an observer (KIP-853).
 
 use super::quorum_messages::change_voters;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_protocol::StrBytes;
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
+use kavka_protocol::{ApiError, StrBytes};
 use kavka_raft::ReplicaKey;
-use kavka_raft::rpc::{RaftRequest, RemoveVoter};
+use kavka_raft::machine::rpc::{RaftRequest, RemoveVoter};
 use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 pub async fn handle(

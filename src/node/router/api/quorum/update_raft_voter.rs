@@ -2,9 +2,10 @@
 //! leader (KIP-853).
 
 use super::quorum_messages::{endpoints, leader_address};
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ApiError;
 use kavka_protocol::messages::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
-use kavka_raft::rpc::{RaftRequest, UpdateVoter};
+use kavka_raft::machine::rpc::{RaftRequest, UpdateVoter};
 use kavka_raft::{ReplicaKey, VoterNode};
 use kavka_security::acl::AclOperation;
 

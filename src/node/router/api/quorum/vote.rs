@@ -3,12 +3,12 @@
 //! - 1: directory ids and the leader's endpoints (KIP-853). 2: pre-votes (KIP-996).
 
 use super::quorum_messages::{election_response, metadata_partition, voter_key};
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_protocol::ErrorCode;
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::{VoteRequest, VoteResponse, vote_response};
 use kavka_protocol::private_tags::LAST_COPY_TAG;
+use kavka_protocol::{ApiError, ErrorCode};
 use kavka_raft::ReplicaKey;
-use kavka_raft::rpc::{Candidacy, RaftRequest, RaftResponse};
+use kavka_raft::machine::rpc::{Candidacy, RaftRequest, RaftResponse};
 use kavka_security::acl::AclOperation;
 
 pub async fn handle(context: &RequestContext, request: VoteRequest) -> Result<Reply<VoteResponse>, ApiError> {

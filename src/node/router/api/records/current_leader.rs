@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::RequestContext;
 use crate::context::ListenerView;
-use kavka_metadata::NO_LEADER;
+use kavka_metadata::partition::NO_LEADER;
 use kavka_protocol::StrBytes;
 use kavka_replica::TopicIdPartition;
 
@@ -76,7 +76,7 @@ impl CurrentLeaders {
 impl CurrentLeaders {
     pub(super) fn of_no_cluster() -> Self {
         let view = ListenerView {
-            refusals: crate::context::Refusals::new(Arc::new(kavka_io::clock::SystemClock::new())),
+            refusals: crate::Refusals::new(Arc::new(kavka_io::clock::SystemClock::new())),
             sender: Default::default(),
             metadata: Default::default(),
             listener_name: "".into(),

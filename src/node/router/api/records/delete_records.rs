@@ -8,17 +8,17 @@ use std::sync::Arc;
 
 use indexmap::IndexMap;
 
-use crate::error_map::replica_error;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_concepts::TopicPartition;
 use kavka_controller::settings::protection::protected_topics;
 use kavka_io::threads;
-use kavka_log::TopicPartition;
-use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::TopicName;
 use kavka_protocol::messages::delete_records_request::DeleteRecordsRequest;
 use kavka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_replica::error_map::replica_error;
 use kavka_security::acl::{AclOperation, ResourceType};
 
 const INVALID_LOW_WATERMARK: i64 = -1;

@@ -2,18 +2,18 @@
 
 use std::collections::HashSet;
 
-use crate::error_map::replica_error;
 use crate::pipeline::repeats::Repeats;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_controller::topic_admin::topic_name;
-use kavka_log::{ProducerStateSummary, TopicPartition};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_concepts::{TopicPartition, topic_name};
+use kavka_log::ProducerStateSummary;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::messages::describe_producers_request::TopicRequest;
 use kavka_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
 use kavka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_replica::error_map::replica_error;
 use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(

@@ -10,8 +10,8 @@ use smallvec::SmallVec;
 use uuid::Uuid;
 
 use super::current_leader::LeaderEndpoint;
-use crate::reply::{EncodeError, ResponseHead};
-use crate::{ResponseFrame, ResponsePart};
+use crate::reply::ResponseHead;
+use crate::{EncodeError, ResponseFrame, ResponsePart};
 use kavka_io::disk::FileSlice;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::by_hand::MessageWriter;

@@ -7,10 +7,11 @@ use proptest::prelude::*;
 
 use super::*;
 use kavka_io::disk::DiskFile;
+use kavka_log::AbortedTransaction;
 use kavka_protocol::messages::fetch_response as wire;
 use kavka_protocol::messages::{BrokerId, FetchResponse, ProducerId, TopicName};
 use kavka_protocol::{ApiKey, Encodable, StrBytes};
-use kavka_replica::{AbortedTransaction, DivergingEpoch};
+use kavka_replica::DivergingEpoch;
 
 /// A file in memory: a slice of it is `length` bytes from `position`.
 #[derive(Debug)]

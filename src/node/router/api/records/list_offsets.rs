@@ -22,10 +22,9 @@ use indexmap::IndexMap;
 use tokio::time::{Instant, timeout_at};
 
 use super::fetch::is_isolation_level;
-use crate::error_map::replica_error;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_log::TopicPartition;
-use kavka_protocol::ErrorCode;
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_concepts::TopicPartition;
+use kavka_log::FetchIsolation;
 use kavka_protocol::messages::TopicName;
 use kavka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
 use kavka_protocol::messages::list_offsets_response::{
@@ -34,7 +33,9 @@ use kavka_protocol::messages::list_offsets_response::{
 use kavka_protocol::special_timestamps::{
     EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
 };
-use kavka_replica::{FetchIsolation, OffsetSpec};
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_replica::OffsetSpec;
+use kavka_replica::error_map::replica_error;
 use kavka_security::acl::{AclOperation, ResourceType};
 
 const SEARCHES_AT_ONCE_MAX: usize = 16;

@@ -6,16 +6,16 @@
 //! | 3 | replica id: consumers ask too |
 //! | 4 | compact forms |
 
-use crate::error_map::replica_error;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_log::TopicPartition;
-use kavka_protocol::ErrorCode;
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_concepts::TopicPartition;
 use kavka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition,
 };
 use kavka_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_replica::error_map::replica_error;
 use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(

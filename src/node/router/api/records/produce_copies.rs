@@ -10,14 +10,14 @@ use tokio::time::Instant;
 
 use super::produce::writable_topic;
 use super::produce_request::SentTopic;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_activity::clients::Access;
+use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend, MIRROR_STATE_TOPIC};
-use kavka_log::TopicPartition;
 use kavka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kavka_protocol::messages::{ProduceRequest, ProduceResponse};
 use kavka_protocol::private_tags::COPY_TAG;
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_replica::waiting::delayed_copy::CopyRefusal;
 use kavka_security::acl::{AclOperation, ResourceType};
 

@@ -17,19 +17,19 @@ use super::current_leader::CurrentLeaders;
 use super::produce_copies::is_copy;
 use super::produce_request::FIRST_VERSION_WITH_TOPIC_IDS;
 use super::produce_transaction::Refusals;
-use crate::error_map::replica_error;
-use crate::reply::{EncodeError, ResponseHead};
-use crate::{ApiError, ErrorResponse, RequestContext, ResponseFrame};
+use crate::reply::ResponseHead;
+use crate::{EncodeError, ErrorResponse, RequestContext, ResponseFrame};
+use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::CopyAnswer;
-use kavka_log::TopicPartition;
 use kavka_protocol::by_hand::MessageWriter;
 use kavka_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, NodeEndpoint, PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
 };
 use kavka_protocol::messages::{BrokerId, ProduceRequest, TopicName};
-use kavka_protocol::{ApiKey, ErrorCode, StrBytes};
-use kavka_replica::waiting::delayed_produce::SentBatches;
-use kavka_replica::{AppendResult, TopicIdPartition};
+use kavka_protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
+use kavka_replica::TopicIdPartition;
+use kavka_replica::error_map::replica_error;
+use kavka_replica::waiting::delayed_produce::{AppendResult, SentBatches};
 
 const FIRST_VERSION_WITH_LOG_START: i16 = 5;
 /// This version adds an error message and the errors of single records (KIP-467).
@@ -233,7 +233,7 @@ fn appended(
     partition.log_start_offset = result.log_start_offset;
     if version >= FIRST_VERSION_WITH_ERROR_DETAILS {
         partition.error_message = result.error_message.map(StrBytes::from_string);
-        let to_response = |error: kavka_replica::RefusedRecord| {
+        let to_response = |error: kavka_replica::waiting::delayed_produce::RefusedRecord| {
             let mut record = BatchIndexAndErrorMessage::default();
             record.batch_index = error.batch_index;
             record.batch_index_error_message = error.message.map(StrBytes::from_string);

@@ -5,11 +5,13 @@ use std::collections::HashSet;
 use bytes::Bytes;
 
 use crate::RequestContext;
-use kavka_coordinator::transaction::{ProducerIdAndEpoch, SupportedOperation, Transaction};
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
+use kavka_coordinator::runtime::ProducerIdAndEpoch;
+use kavka_coordinator::transaction::{SupportedOperation, Transaction};
 use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_record::BatchHeader;
-use kavka_replica::{TopicIdPartition, VerificationGuards};
+use kavka_replica::TopicIdPartition;
+use kavka_replica::waiting::delayed_produce::VerificationGuards;
 
 /// The partitions that must not be appended to, each with its error code and message.
 pub(super) type Refusals = Vec<(TopicPartition, ErrorCode, Option<String>)>;

@@ -1,8 +1,8 @@
 //! What CreateAcls and DeleteAcls share.
 
-use crate::{ApiError, Reply, RequestContext};
+use crate::{Reply, RequestContext};
 use kavka_controller::state::{ControllerResult, ControllerState, Inputs};
-use kavka_protocol::ErrorCode;
+use kavka_protocol::{ApiError, ErrorCode};
 use kavka_security::acl::{AclOperation, codes};
 
 /// Each entry has the codes of a resource type, a pattern type, an operation and a permission type. Kafka

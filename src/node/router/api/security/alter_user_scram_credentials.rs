@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 
 use crate::pipeline::forwarding;
-use crate::{ApiError, ErrorResponse, ListenerScope, Reply, RequestContext};
+use crate::{ErrorResponse, ListenerScope, Reply, RequestContext};
 use kavka_collections::stable_sort::CollectByInsert;
 use kavka_config::{KafkaConfig, ListenerSettings};
-use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
 use kavka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use kavka_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
+use kavka_protocol::{ApiError, ErrorCode};
 use kavka_security::acl::AclOperation;
 use kavka_security::sasl::{INTER_BROKER_MECHANISM, scram_login_of_node};
 

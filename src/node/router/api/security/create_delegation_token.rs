@@ -11,10 +11,11 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use super::token_requests;
 use crate::pipeline::forwarding;
-use crate::{ApiError, ErrorResponse, ListenerScope, Principal, Reply, RequestContext};
+use crate::{ErrorResponse, ListenerScope, Reply, RequestContext};
 use kavka_controller::security::delegation_tokens::TokenCreation;
-use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_security::Principal;
 use kavka_security::acl::{AclOperation, ResourceType};
 
 const TOKEN_WAIT_MAX: Duration = Duration::from_secs(10);

@@ -3,8 +3,9 @@
 //! Version 2 is flexible, and 3 adds the resource type User (KIP-373).
 
 use super::acl_changes;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_controller::security::acls::failed_filter;
+use kavka_protocol::ApiError;
 use kavka_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 
 pub async fn handle(

@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use kavka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::{AccessControlEntry, AclFilter, AclOperation, codes};
 
 pub async fn handle(

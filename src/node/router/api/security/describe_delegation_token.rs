@@ -6,13 +6,14 @@
 use std::collections::HashSet;
 
 use super::token_requests;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_metadata::delegation_tokens::{DelegationToken, split_principal};
-use kavka_protocol::ErrorCode;
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_concepts::DelegationToken;
+use kavka_metadata::delegation_tokens::split_principal;
 use kavka_protocol::messages::describe_delegation_token_response::{
     DescribedDelegationToken, DescribedDelegationTokenRenewer,
 };
 use kavka_protocol::messages::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
+use kavka_protocol::{ApiError, ErrorCode};
 use kavka_security::acl::{AclOperation, ResourceType};
 use kavka_security::sasl::TokenSecret;
 

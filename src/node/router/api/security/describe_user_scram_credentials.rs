@@ -2,14 +2,14 @@
 
 use indexmap::IndexMap;
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_metadata::scram::ScramImage;
-use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
 use kavka_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
+use kavka_protocol::{ApiError, ErrorCode};
 use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 use kavka_security::sasl::scram::ScramMechanism;
 

@@ -3,7 +3,8 @@
 //! - 2: flexible.
 
 use super::token_requests;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ApiError;
 use kavka_protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 
 pub async fn handle(

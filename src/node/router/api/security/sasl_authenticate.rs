@@ -6,9 +6,9 @@
 //! `network/login` serves the requests of a login. One that comes here is out of turn, or its listener has no
 //! SASL. A client reports ILLEGAL_SASL_STATE, whereas it would retry a closed connection for ever.
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_protocol::ErrorCode;
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
+use kavka_protocol::{ApiError, ErrorCode};
 
 pub async fn handle(
     _: &RequestContext,

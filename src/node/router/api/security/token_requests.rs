@@ -1,10 +1,11 @@
 //! What the requests about delegation tokens share.
 
 use crate::pipeline::forwarding;
-use crate::{ApiError, ListenerScope, Principal, Reply, RequestContext};
-use kavka_config::SecurityProtocol;
+use crate::{ListenerScope, Reply, RequestContext};
+use kavka_config::listeners::SecurityProtocol;
 use kavka_controller::state::{ControllerResult, ControllerState};
-use kavka_protocol::{ErrorCode, Request};
+use kavka_protocol::{ApiError, ErrorCode, Request};
+use kavka_security::Principal;
 
 /// Only a client that has authenticated, and not by a token, may deal with tokens.
 pub(super) fn check_allowed(context: &RequestContext) -> Result<(), ApiError> {

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use uuid::Uuid;
 
+use crate::RequestContext;
 use crate::records::current_leader::CurrentLeaders;
-use crate::{ApiError, RequestContext};
 use kavka_metadata::MetadataImage;
 use kavka_protocol::messages::GroupId;
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_replica::{PartitionKey, TopicIdPartition};
 use kavka_security::acl::{AclOperation, ResourceType};
 use kavka_share::{Acknowledgement, Confirmation, GroupSettings, Session};

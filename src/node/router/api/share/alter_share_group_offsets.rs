@@ -7,15 +7,15 @@ use indexmap::IndexMap;
 use uuid::Uuid;
 
 use super::{check_share_version, error_fields};
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_coordinator::share::StateAnswer;
 use kavka_metadata::MetadataImage;
-use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic;
 use kavka_protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
 };
 use kavka_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
+use kavka_protocol::{ApiError, ErrorCode};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 /// A topic of the request, with its error if it is refused as a whole.

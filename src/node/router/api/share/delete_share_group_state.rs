@@ -2,8 +2,9 @@
 //! partitions (KIP-932).
 
 use super::state_operations::{self, Operations, Results, response_topics};
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_coordinator::share::StateOperation;
+use kavka_protocol::ApiError;
 use kavka_protocol::messages::delete_share_group_state_response::{DeleteStateResult, PartitionResult};
 use kavka_protocol::messages::{DeleteShareGroupStateRequest, DeleteShareGroupStateResponse};
 

@@ -14,10 +14,10 @@ use uuid::Uuid;
 
 use super::{check_share_version, error_fields};
 use crate::pipeline::repeats::Repeats;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_concepts::TopicPartition;
 use kavka_coordinator::futures::join_all;
 use kavka_coordinator::share::{NO_OFFSET, SharePartitionKey, StateOperation};
-use kavka_log::TopicPartition;
 use kavka_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup as AskedGroup, DescribeShareGroupOffsetsRequestTopic as AskedTopic,
 };
@@ -30,7 +30,7 @@ use kavka_protocol::messages::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, GroupId, TopicName,
 };
 use kavka_protocol::private_tags::IN_FLIGHT_TAG;
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 /// The time for reading the state of all groups of a request.

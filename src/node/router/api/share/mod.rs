@@ -17,9 +17,9 @@ pub(super) mod share_group_heartbeat;
 mod state_operations;
 pub(super) mod write_share_group_state;
 
-use crate::{ApiError, RequestContext};
+use crate::RequestContext;
 use kavka_coordinator::share::serves_share_groups;
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 /// The requests of clients need `share.version` 1.
 fn check_share_version(context: &RequestContext) -> Result<(), ApiError> {

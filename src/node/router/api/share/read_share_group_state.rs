@@ -2,8 +2,9 @@
 //! and fences the former leaders (KIP-932).
 
 use super::state_operations::{self, Operations, Results, response_topics};
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_coordinator::share::{StateAnswer, StateOperation};
+use kavka_protocol::ApiError;
 use kavka_protocol::messages::read_share_group_state_response::{PartitionResult, ReadStateResult};
 use kavka_protocol::messages::{ReadShareGroupStateRequest, ReadShareGroupStateResponse};
 

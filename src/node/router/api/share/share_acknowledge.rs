@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 
 use super::acknowledgements::{Acknowledged, PendingAcknowledgements, check_member, current_leader};
 use crate::records::current_leader::CurrentLeaders;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_protocol::ErrorCode;
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::share_acknowledge_response::{
     NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
 };
 use kavka_protocol::messages::{BrokerId, ShareAcknowledgeRequest, ShareAcknowledgeResponse};
+use kavka_protocol::{ApiError, ErrorCode};
 use kavka_replica::PartitionKey;
 use kavka_share::{Acknowledgement, FINAL_EPOCH, GroupSettings, INITIAL_EPOCH};
 

@@ -18,10 +18,10 @@ use super::acknowledgements::{
 };
 use super::share_fetch_response::{ListedPartition, PartitionAnswer, ShareFetchBody};
 use crate::records::current_leader::CurrentLeaders;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext, ResponsePart};
+use crate::{ErrorResponse, Reply, RequestContext, ResponsePart};
 use kavka_activity::clients::Access;
 use kavka_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_replica::PartitionKey;
 use kavka_share::{
     Acknowledgement, Delivery, FINAL_EPOCH, FetchLimits, GroupSettings, INITIAL_EPOCH, Session,

@@ -2,10 +2,10 @@
 
 use super::check_share_version;
 use crate::groups::describing::{Description, common_description_methods, describe};
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::share_group_describe_response::DescribedGroup;
 use kavka_protocol::messages::{GroupId, ShareGroupDescribeRequest, ShareGroupDescribeResponse};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 pub async fn handle(
     context: &RequestContext,

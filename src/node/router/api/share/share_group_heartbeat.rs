@@ -4,9 +4,9 @@
 //! waits for partitions is given a short heartbeat interval.
 
 use super::check_share_version;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 /// The length of a UUID with its hyphens.

@@ -4,10 +4,10 @@
 use indexmap::IndexMap;
 use uuid::Uuid;
 
-use crate::{ApiError, RequestContext};
+use crate::RequestContext;
 use kavka_coordinator::futures::join_all;
 use kavka_coordinator::share::{SharePartitionKey, StateAnswer, StateOperation};
-use kavka_protocol::StrBytes;
+use kavka_protocol::{ApiError, StrBytes};
 use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 /// The operations by topic id and partition.

@@ -4,8 +4,9 @@
 //! Version 1 adds the number of finished records, from which the lag is counted (KIP-1226).
 
 use super::state_operations::{self, Operations, Results, response_topics};
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_coordinator::share::{StateOperation, StateUpdate};
+use kavka_protocol::ApiError;
 use kavka_protocol::messages::write_share_group_state_response::{PartitionResult, WriteStateResult};
 use kavka_protocol::messages::{WriteShareGroupStateRequest, WriteShareGroupStateResponse};
 

@@ -2,12 +2,12 @@
 //!
 //! - 1: the client can forbid a change of the replication factor (KIP-860).
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_protocol::StrBytes;
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 use kavka_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
+use kavka_protocol::{ApiError, StrBytes};
 use kavka_security::acl::AclOperation;
 
 pub async fn handle(

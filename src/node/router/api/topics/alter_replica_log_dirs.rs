@@ -8,15 +8,17 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext, error_map};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_concepts::TopicPartition;
 use kavka_io::threads;
-use kavka_log::{LogManager, TopicPartition};
+use kavka_log::LogManager;
 use kavka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
 use kavka_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, TopicName};
-use kavka_protocol::{ErrorCode, StrBytes};
-use kavka_replica::{AlterLogDirError, ReplicaManager};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_replica::log_dirs::alter_log_dirs::AlterLogDirError;
+use kavka_replica::{ReplicaManager, error_map};
 use kavka_security::acl::AclOperation;
 use kavka_telemetry::warn;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::pipeline::auditing::Deeds;
 use crate::pipeline::forwarding;
 pub use crate::topics_in_creation::AutoTopicCreation;
-use crate::{ApiError, Broker, RequestContext};
+use crate::{Broker, RequestContext};
 use kavka_client::MISSING_PERMISSION_ADVICE;
 use kavka_concepts::failed_creation::FailedCreation;
 use kavka_config::KafkaConfig;
@@ -20,7 +20,7 @@ use kavka_protocol::internal_topics::{
 };
 use kavka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kavka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
-use kavka_protocol::{ApiKey, ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
 use kavka_telemetry::{complaints, warn};
 
 /// Every KRaft controller serves this version.

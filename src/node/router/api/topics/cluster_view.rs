@@ -1,7 +1,8 @@
 //! Shows the cluster as a client of one listener sees it (Kafka's `KRaftMetadataCache`). A broker that lacks
 //! this listener counts as offline.
 
-use kavka_metadata::{BrokerRegistration, Endpoint, MetadataImage, PartitionRegistration};
+use kavka_metadata::partition::PartitionRegistration;
+use kavka_metadata::{BrokerRegistration, Endpoint, MetadataImage};
 use kavka_protocol::StrBytes;
 use kavka_protocol::messages::BrokerId;
 

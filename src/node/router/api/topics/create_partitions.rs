@@ -1,10 +1,10 @@
 //! CreatePartitions (key 37), versions 0-3: the active controller adds partitions to topics.
 
 use crate::pipeline::repeats::duplicates;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kavka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(

@@ -3,10 +3,10 @@
 //! Version 4 lets -1 ask for the defaults (KIP-464), 5 returns the configs (KIP-525), and 7 the topic ids.
 
 use crate::pipeline::repeats::duplicates;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kavka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_raft::metadata_topic_name;
 use kavka_security::acl::{AclOperation, ResourceType};
 

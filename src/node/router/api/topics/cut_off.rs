@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use crate::RequestContext;
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
 

@@ -3,12 +3,12 @@
 //! Version 3 adds TOPIC_DELETION_DISABLED, 5 adds error messages, and 6 names topics by id, too (KIP-516).
 
 use crate::pipeline::repeats::duplicates;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_metadata::MetadataImage;
 use kavka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kavka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kavka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(

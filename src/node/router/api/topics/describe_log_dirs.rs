@@ -6,15 +6,16 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_concepts::TopicPartition;
 use kavka_io::threads;
-use kavka_log::{LogDirDescription, TopicPartition};
+use kavka_log::LogDirDescription;
 use kavka_protocol::messages::TopicName;
 use kavka_protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
 use kavka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::AclOperation;
 
 const UNKNOWN_BYTES: i64 = -1;

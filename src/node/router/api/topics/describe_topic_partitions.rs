@@ -6,9 +6,10 @@
 use std::collections::BTreeSet;
 
 use super::cluster_view::{ClusterView, broker_ids};
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_controller::topic_admin::topic_name;
-use kavka_metadata::{NO_LEADER, PartitionRegistration, TopicImage};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_concepts::topic_name;
+use kavka_metadata::TopicImage;
+use kavka_metadata::partition::{NO_LEADER, PartitionRegistration};
 use kavka_protocol::internal_topics::is_internal;
 use kavka_protocol::messages::describe_topic_partitions_request::Cursor as RequestCursor;
 use kavka_protocol::messages::describe_topic_partitions_response::{
@@ -17,7 +18,7 @@ use kavka_protocol::messages::describe_topic_partitions_response::{
 use kavka_protocol::messages::{
     BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName,
 };
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(

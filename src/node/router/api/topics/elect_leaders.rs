@@ -2,10 +2,10 @@
 //!
 //! - 1: unclean elections and a top-level error (KIP-460). 2: flexible encoding.
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_protocol::StrBytes;
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kavka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
+use kavka_protocol::{ApiError, StrBytes};
 use kavka_security::acl::AclOperation;
 
 pub async fn handle(

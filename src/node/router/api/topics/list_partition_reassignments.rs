@@ -1,11 +1,11 @@
 //! ListPartitionReassignments (key 46), version 0: lists the moves of replicas in progress (KIP-455).
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_protocol::StrBytes;
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 use kavka_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
+use kavka_protocol::{ApiError, StrBytes};
 use kavka_security::acl::AclOperation;
 
 pub async fn handle(

@@ -12,16 +12,17 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::cluster_view::{BrokerNode, ClusterView, broker_ids};
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_collections::stable_sort::CollectByInsert;
-use kavka_controller::topic_admin::topic_name;
-use kavka_metadata::{PartitionRegistration, TopicImage};
+use kavka_concepts::topic_name;
+use kavka_metadata::TopicImage;
+use kavka_metadata::partition::PartitionRegistration;
 use kavka_protocol::internal_topics::is_internal;
 use kavka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use kavka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 const NO_ID: i32 = -1;

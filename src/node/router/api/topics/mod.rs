@@ -3,16 +3,16 @@
 //! Three files are no handlers: `cluster_view` and `cut_off` decide what a client is told of brokers and
 //! leaders, and `auto_topic_creation` creates topics on first use.
 
-pub mod alter_partition_reassignments;
-pub mod alter_replica_log_dirs;
+pub(crate) mod alter_partition_reassignments;
+pub(crate) mod alter_replica_log_dirs;
 pub mod auto_topic_creation;
-pub mod cluster_view;
-pub mod create_partitions;
-pub mod create_topics;
+pub(crate) mod cluster_view;
+pub(crate) mod create_partitions;
+pub(crate) mod create_topics;
 pub(super) mod cut_off;
-pub mod delete_topics;
-pub mod describe_log_dirs;
-pub mod describe_topic_partitions;
-pub mod elect_leaders;
-pub mod list_partition_reassignments;
-pub mod metadata;
+pub(crate) mod delete_topics;
+pub(crate) mod describe_log_dirs;
+pub(crate) mod describe_topic_partitions;
+pub(crate) mod elect_leaders;
+pub(crate) mod list_partition_reassignments;
+pub(crate) mod metadata;

@@ -5,12 +5,12 @@
 use std::collections::BTreeSet;
 
 use crate::topics::cut_off;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_concepts::TopicPartition;
 use kavka_coordinator::transaction::{Transaction, TransactionVersion};
-use kavka_log::TopicPartition;
-use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
 use kavka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use kavka_protocol::{ApiError, ErrorCode};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(

@@ -12,13 +12,12 @@ use std::collections::{BTreeSet, HashMap};
 use indexmap::{IndexMap, IndexSet};
 
 use crate::topics::cut_off;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::TopicPartition;
 use kavka_coordinator::futures::join_all;
 use kavka_coordinator::transaction::{Transaction, TransactionVersion};
-use kavka_log::TopicPartition;
 use kavka_metadata::MetadataImage;
-use kavka_protocol::internal_topics;
 use kavka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
@@ -26,6 +25,7 @@ use kavka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
 use kavka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TopicName};
+use kavka_protocol::{ApiError, internal_topics};
 use kavka_protocol::{ErrorCode, StrBytes};
 use kavka_security::acl::{AclOperation, ResourceType};
 

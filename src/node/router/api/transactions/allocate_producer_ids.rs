@@ -2,7 +2,8 @@
 //!
 //! Ids that the broker does not use are lost. They are never given out again.
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ApiError;
 use kavka_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
 use kavka_security::acl::AclOperation;
 

@@ -5,14 +5,14 @@
 use std::collections::HashSet;
 
 use crate::pipeline::repeats::Repeats;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_coordinator::transaction::{TransactionMetadata, by_topic};
 use kavka_protocol::messages::describe_transactions_response::{TopicData, TransactionState};
 use kavka_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TopicName, TransactionalId,
 };
 use kavka_protocol::private_tags::CLIENT_VERSION_TAG;
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(

@@ -6,10 +6,10 @@
 //! The response is sent once the decision is committed. The markers are written afterwards.
 
 use crate::topics::cut_off;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_coordinator::transaction::{Transaction, TransactionVersion};
-use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
+use kavka_protocol::{ApiError, ErrorCode};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 const FIRST_VERSION_RAISING_EPOCH: i16 = 5;

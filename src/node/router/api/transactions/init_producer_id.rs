@@ -7,10 +7,10 @@
 //! For a transactional id, the coordinator aborts any open transaction and raises the epoch.
 
 use crate::topics::cut_off;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_coordinator::transaction::ProducerIdAndEpoch;
-use kavka_protocol::ErrorCode;
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_coordinator::runtime::ProducerIdAndEpoch;
 use kavka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
+use kavka_protocol::{ApiError, ErrorCode};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 const NO_PRODUCER_ID: i64 = -1;

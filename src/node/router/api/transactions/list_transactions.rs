@@ -5,14 +5,14 @@
 
 use std::collections::HashSet;
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
-use kavka_coordinator::group::subscription_regex::SubscriptionRegex;
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_concepts::subscription_regex::SubscriptionRegex;
 use kavka_coordinator::transaction::{TransactionMetadata, TransactionState};
 use kavka_protocol::messages::list_transactions_response::TransactionState as ListedTransaction;
 use kavka_protocol::messages::{
     ListTransactionsRequest, ListTransactionsResponse, ProducerId, TransactionalId,
 };
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(

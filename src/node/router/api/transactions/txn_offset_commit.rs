@@ -5,14 +5,14 @@
 
 use crate::groups::committed_topics::{CommitResults, CommitTopic};
 use crate::topics::cut_off;
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_concepts::TopicPartition;
 use kavka_coordinator::runtime::coordinator_error;
 use kavka_coordinator::transaction::{SupportedOperation, Transaction};
-use kavka_log::TopicPartition;
-use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
 use kavka_protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponseTopic;
 use kavka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use kavka_protocol::{ApiError, ErrorCode};
 use kavka_record::NO_SEQUENCE;
 use kavka_security::acl::{AclOperation, ResourceType};
 

@@ -7,16 +7,16 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::{ErrorResponse, Reply, RequestContext};
+use kavka_concepts::TopicPartition;
 use kavka_coordinator::futures::join_all;
 use kavka_coordinator::runtime::{ProducerIdAndEpoch, TransactionEnd};
-use kavka_log::TopicPartition;
 use kavka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use kavka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use kavka_protocol::messages::{ProducerId, TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::AclOperation;
 
 pub async fn handle(

@@ -22,9 +22,9 @@ pub use self::metrics::collect_metrics;
 use self::metrics::{LoginCounters, LoginEvent};
 use super::connection::{ConnectionEnd, ServedConnection};
 use super::sendfile::write_frame;
-use kavka_api::{ApiError, ResponseFrame};
+use kavka_api::ResponseFrame;
 use kavka_io::clock::{Clock, MonotonicMs};
-use kavka_protocol::{ApiKey, ErrorCode};
+use kavka_protocol::{ApiError, ApiKey, ErrorCode};
 use kavka_security::sasl::SaslServer;
 
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(30);

@@ -19,9 +19,9 @@ use kavka_cluster_client::admin::quotas::{EntityQuotas, QuotaMatch};
 use kavka_cluster_client::admin::scram::{NewCredential, ScramUser};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::ConfigResource;
-use kavka_concepts::web_port::PASSWORD_MECHANISMS;
 use kavka_security::acl::AclOperation::{self, Alter, Describe, DescribeConfigs};
 use kavka_security::sasl::scram::{MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism};
+use kavka_security::web_port::PASSWORD_MECHANISMS;
 
 pub(super) async fn list(visit: &Visit) -> ConsoleResult {
     // `kavka configs --describe` asks for the same two things about users, so it needs the same permissions.

@@ -7,8 +7,8 @@ use std::ops::Range;
 
 use maud::{Markup, html};
 
+use kavka_io::escapes::with_escapes;
 use kavka_schema_formats::SchemaType;
-use kavka_shell::escapes::with_escapes;
 use kavka_tools::records::json_text::{self, Token, TokenKind, Tokens};
 use kavka_tools::records::{Decoded, Form, Format, Part, Query, hex, readable_with_escapes};
 

@@ -2,8 +2,9 @@ use bytes::Bytes;
 use proptest::collection::vec;
 
 use super::*;
+use kavka_record::compression::Compression;
 use kavka_record::control_record::{ControlRecordType, control_batch};
-use kavka_record::{BatchBuilder, BatchOptions, Compression};
+use kavka_record::{BatchBuilder, BatchOptions};
 use kavka_tools::records::{Catalog, Criteria, Format};
 
 /// Each batch with the offset after it.

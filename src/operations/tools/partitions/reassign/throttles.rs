@@ -11,7 +11,8 @@ use kavka_cluster_client::admin::configs::{
 use kavka_cluster_client::admin::reassignments::Reassignment;
 use kavka_cluster_client::{Cluster, ClusterResult};
 use kavka_concepts::{ConfigResource, TopicPartition};
-use kavka_shell::java_style::{distinct, joined, sort_as_java_hash_map};
+use kavka_config::java::java_order::sort_as_java_hash_map;
+use kavka_shell::java_style::{distinct, joined};
 use kavka_shell::{Call, ToolResult, say};
 
 /// The replicas that send and receive copies, each as `PARTITION:BROKER`, as in a topic's configs.

@@ -13,7 +13,8 @@ use super::super::log_files::StoredBatch;
 use super::super::setup::Setup;
 use super::super::workloads::producers::has_one_ack;
 use crate::isolation::note;
-use kavka_log::{TopicPartition, UnifiedLog};
+use kavka_concepts::TopicPartition;
+use kavka_log::UnifiedLog;
 use kavka_record::control_record::{ControlRecordType, control_type_of};
 use kavka_record::records_of;
 

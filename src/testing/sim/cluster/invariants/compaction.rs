@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::super::log_files::StoredBatch;
 use super::committed_records::CommittedRecords;
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 use kavka_record::control_record::{ControlRecordType, control_type_of};
 use kavka_record::{Record, records_of};
 

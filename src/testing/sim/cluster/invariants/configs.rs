@@ -13,10 +13,11 @@ use super::super::log_files::{self, StoredBatch};
 use super::super::world::World;
 use super::{PartitionInvariants, registration};
 use crate::isolation::note;
+use kavka_concepts::ConfigResource;
 use kavka_concepts::copy_append::{MARK, MARK_KEY, MIRROR_STATE_TOPIC};
-use kavka_config::dynamic_config;
-use kavka_log::{LogConfig, UnifiedLog, overrule_config};
-use kavka_metadata::{ConfigResource, MetadataImage};
+use kavka_config::{LogConfig, dynamic_config};
+use kavka_log::{UnifiedLog, overrule_config};
+use kavka_metadata::MetadataImage;
 use kavka_protocol::internal_topics::{
     GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC, is_internal,
 };

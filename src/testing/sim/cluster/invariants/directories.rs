@@ -6,9 +6,10 @@ use std::path::Path;
 use super::super::log_files;
 use super::super::world::World;
 use super::registration;
+use kavka_concepts::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
 use kavka_io::disk::Disk;
 use kavka_log::FolderKind;
-use kavka_log::meta_properties::{CLUSTER_METADATA_DIR_NAME, META_PROPERTIES_NAME, MetaProperties};
+use kavka_log::meta_properties::CLUSTER_METADATA_DIR_NAME;
 
 /// Describes a folder that should not be where it is.
 pub(super) fn disorder(world: &World) -> Option<String> {

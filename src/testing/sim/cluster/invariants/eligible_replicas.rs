@@ -4,7 +4,8 @@
 //! A broker is unfenced only after it has loaded its logs, so the metadata already reflects what they lack.
 
 use super::PartitionInvariants;
-use kavka_metadata::{LeaderRecoveryState, MetadataImage};
+use kavka_metadata::MetadataImage;
+use kavka_metadata::partition::LeaderRecoveryState;
 
 pub(super) fn check(partition: &PartitionInvariants, image: &MetadataImage) {
     // `promised_end` leaves out the committed records that a fault was allowed to destroy.

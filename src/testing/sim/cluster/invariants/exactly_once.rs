@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::committed_records::CommittedRecords;
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 
 pub fn check(name: &TopicPartition, committed: &CommittedRecords, deleted_below: i64) {
     // The group coordinator writes the offsets of all transactions with sequence 0, so internal topics are

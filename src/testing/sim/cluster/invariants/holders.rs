@@ -11,8 +11,9 @@ use uuid::Uuid;
 use super::super::log_files::{self, StoredBatch};
 use super::super::machine::Machine;
 use super::committed_records::CommittedRecords;
+use kavka_concepts::TopicPartition;
 use kavka_io::sim_disk::SimDisk;
-use kavka_log::{FetchIsolation, TopicPartition, UnifiedLog};
+use kavka_log::{FetchIsolation, UnifiedLog};
 
 #[derive(Default)]
 pub struct Holders {

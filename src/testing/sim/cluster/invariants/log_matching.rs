@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::super::log_files::StoredBatch;
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 
 /// Maps a batch's base offset and leader epoch to the fields of its header that compaction keeps.
 #[derive(Default)]

@@ -32,9 +32,11 @@ use super::workloads::changing_topic::CHANGING;
 use super::workloads::recreated_topic;
 use crate::isolation::{note, now_ms};
 use kavka_api::Broker;
+use kavka_concepts::TopicPartition;
 use kavka_io::sim_disk::SimDisk;
-use kavka_log::{FetchIsolation, TopicPartition, UnifiedLog};
-use kavka_metadata::{MetadataImage, PartitionRegistration};
+use kavka_log::{FetchIsolation, UnifiedLog};
+use kavka_metadata::MetadataImage;
+use kavka_metadata::partition::PartitionRegistration;
 use kavka_replica::Partition;
 
 use committed_records::CommittedRecords;

@@ -24,9 +24,8 @@ use super::super::workloads::producers::{
 use super::super::workloads::transactions::{INPUT, Instance, PROCESSOR};
 use super::super::world::World;
 use crate::isolation::note;
+use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_controller::test_support::{broker_ids, create_request, topic, with_config};
-use kavka_log::TopicPartition;
-use kavka_metadata::ConfigResource;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::is_internal;
 use kavka_protocol::messages::create_partitions_request::CreatePartitionsTopic;

@@ -20,7 +20,7 @@ use super::sites::{Sites, seconds_in_ms, two_brokers};
 use super::{FORTH, strike_for};
 use crate::isolation::{Isolated, note, now_ms};
 use kavka_cluster_client::mirror_state::{Phase, State};
-use kavka_metadata::ConfigResource;
+use kavka_concepts::ConfigResource;
 use kavka_protocol::messages::MetadataRequest;
 use kavka_protocol::{ApiKey, ErrorCode};
 use kavka_record::BatchBuilder;

@@ -13,8 +13,8 @@ use super::operator::all_topics;
 use super::rights::{admits_leaver, revoke_leaver};
 use super::sites::{Output, Sites, seconds_in_ms, two_brokers};
 use crate::isolation::Isolated;
+use kavka_concepts::ConfigResource;
 use kavka_io::sim_network::HostId;
-use kavka_metadata::ConfigResource;
 use kavka_test_support::seeds::run_seeds;
 
 pub const NEW_CONFIG: (&str, &str) = ("min.compaction.lag.ms", "4711");

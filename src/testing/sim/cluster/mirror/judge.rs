@@ -18,9 +18,10 @@ use super::rights::denied_in;
 use super::sites::{Link, SiteId};
 use crate::isolation::{note, now_ms};
 use kavka_cluster_client::mirror_state::{Phase, STATE_TOPIC, State};
+use kavka_concepts::TopicPartition;
 use kavka_concepts::ids::uuid_text;
 use kavka_io::sim_network::HostId;
-use kavka_log::{TopicPartition, UnifiedLog};
+use kavka_log::UnifiedLog;
 
 pub const TWO_BRANCHES: &str = "mixes two branches of its source";
 pub const LIVES_ON: &str = "a deleted key lives on";

@@ -14,7 +14,7 @@ use super::rehearsals::EARLY;
 use super::sites::{Link, Output, SiteId, Sites};
 use super::verdicts::table;
 use crate::isolation::now_ms;
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 
 pub const FALSE_SUCCESS: &str = "a success is false";
 

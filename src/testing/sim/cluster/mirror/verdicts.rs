@@ -12,7 +12,7 @@ use super::judge::NO_POSITION;
 use super::ledger::Entry;
 use super::sites::{Link, Output, SiteId, Sites};
 use kavka_cluster_client::mirror_state::Phase;
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 
 pub const HAS_NO_COPY: &str = "has no copy";

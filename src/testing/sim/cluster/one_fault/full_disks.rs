@@ -8,7 +8,7 @@ use super::super::workloads::client::Client;
 use super::super::workloads::producers::produce_request;
 use super::{Run, restart, setup_of};
 use crate::isolation::{Isolated, note, now_ms};
-use kavka_metadata::ConfigResource;
+use kavka_concepts::ConfigResource;
 use kavka_protocol::messages::ProduceResponse;
 use kavka_record::{BatchBuilder, BatchOptions};
 use kavka_test_support::seeds::run_seeds;

@@ -27,11 +27,11 @@ use super::workloads::client::pause;
 use super::workloads::{Activities, Workload, group_members, offsets, producers, transactions};
 use super::world::{CLIENTS, World};
 use crate::isolation::{Isolated, note};
+use kavka_concepts::meta_properties::META_PROPERTIES_NAME;
 use kavka_controller::test_support::reassignment;
 use kavka_io::disk::Disk;
 use kavka_io::sim_network::{HostId, SimNetwork};
 use kavka_log::FolderKind;
-use kavka_log::meta_properties::META_PROPERTIES_NAME;
 use kavka_test_support::seeds::run_seeds;
 use lies::Lie;
 

@@ -14,8 +14,8 @@ use super::audit::{DORMANT_GROUP, DORMANT_OFFSET, Expected, audited_partitions};
 use super::lies::{Lie, files_of};
 use super::{Condition, RARE_SCRUB, Run, setup_of, stop, while_in};
 use crate::isolation::{Isolated, note};
+use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::TroubleKind;
-use kavka_log::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_test_support::seeds::run_seeds;
 

@@ -8,9 +8,8 @@ use super::super::setup::{Setup, TIERED_RETENTION_BYTES, pick, shuffled};
 use super::client::{Client, NO_RESPONSE, pause, text, topic_of};
 use super::producers::PLAIN;
 use crate::isolation::note;
+use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_controller::test_support::{broker_ids, create_request, reassignment, topic, with_config};
-use kavka_log::TopicPartition;
-use kavka_metadata::ConfigResource;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use kavka_protocol::messages::create_partitions_request::{

@@ -4,7 +4,7 @@ use super::super::setup::pick;
 use super::Activity;
 use super::client::{Client, pause};
 use super::producers::PLAIN;
-use kavka_metadata::ConfigResource;
+use kavka_concepts::ConfigResource;
 
 pub const SWITCH_OFF: &[(&str, &str)] = &[
     ("remote.storage.enable", "false"),

@@ -16,7 +16,7 @@ use super::client::{Client, pause};
 use super::producers::{keep_producing, keyed_record};
 use super::{Activities, Activity, Workload};
 use crate::isolation::now_ms;
-use kavka_metadata::ConfigResource;
+use kavka_concepts::ConfigResource;
 
 pub const CHANGING: Topic = Topic {
     name: "changing",

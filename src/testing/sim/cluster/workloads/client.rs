@@ -13,8 +13,8 @@ use tokio::time::timeout;
 use super::super::invariants::{Invariants, registration};
 use super::super::setup::{BROKER_PORT, Setup, pick};
 use kavka_client::{Address, Connector, Peer, decode_response, encode_request};
+use kavka_concepts::TopicPartition;
 use kavka_io::sim_network::{SimHost, SimStream};
-use kavka_log::TopicPartition;
 use kavka_protocol::messages::TopicName;
 use kavka_protocol::{ErrorCode, Request, StrBytes};
 

@@ -14,7 +14,7 @@ use super::client::{Client, pause, topic_of};
 use super::producers::{BATCH_RECORDS_MAX, PLAIN, Plain};
 use super::{Activities, Activity, Workload};
 use crate::isolation::now_ms;
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kavka_protocol::messages::{BrokerId, ListOffsetsRequest, ListOffsetsResponse};

@@ -20,7 +20,7 @@ use super::offsets::OFFSETS;
 use super::producers::new_value;
 use super::{Activities, Activity, Workload};
 use crate::isolation::note;
-use kavka_metadata::ConfigResource;
+use kavka_concepts::ConfigResource;
 use kavka_protocol::StrBytes;
 
 const MEMBERS: usize = 3;

@@ -10,7 +10,6 @@ use super::admin::Topic;
 use super::client::{Client, text};
 use super::offsets::OFFSETS;
 use super::producers::new_value;
-use kavka_coordinator::group::migration::embedded_protocol;
 use kavka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kavka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kavka_protocol::messages::join_group_response::JoinGroupResponseMember;
@@ -163,7 +162,7 @@ impl Membership {
             return None;
         }
         self.must_join = false;
-        let topics = embedded_protocol::assignment(&response.assignment)
+        let topics = kavka_concepts::embedded_protocol::assignment(&response.assignment)
             .unwrap()
             .assigned_partitions;
         Some(topics.into_iter().flat_map(|topic| topic.partitions).collect())

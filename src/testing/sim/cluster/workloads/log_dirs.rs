@@ -5,7 +5,7 @@ use super::super::setup::{DATA_DIR, shuffled};
 use super::super::world::World;
 use super::admin::Topic;
 use crate::isolation::note;
-use kavka_metadata::ConfigResource;
+use kavka_concepts::ConfigResource;
 
 /// A directory with more than 64 logs puts off some writes of its checkpoints. This topic exercises that.
 const IDLE: Topic = Topic {

@@ -7,7 +7,7 @@ use super::admin::Topic;
 use super::client::{Client, pause, text, topic_of};
 use super::producers::PLAIN;
 use super::{Activities, Activity, Workload};
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
 use kavka_protocol::messages::offset_commit_request::{

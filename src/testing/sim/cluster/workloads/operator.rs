@@ -21,13 +21,12 @@ use super::producers::{PLAIN, Plain};
 use super::{Activities, Workload};
 use crate::isolation::note;
 use kavka_cluster_client::{ClientSettings, Cluster, Properties};
+use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_health::diagnosis::{self, Circumstances, Finding, Level};
 use kavka_health::overview::Overview;
 use kavka_health::survey::{self, Depth};
 use kavka_io::sim_disk::SimDisk;
 use kavka_io::sim_network::SimHost;
-use kavka_log::TopicPartition;
-use kavka_metadata::ConfigResource;
 use kavka_shell::{Manner, Tool};
 
 const TIMEOUT: Duration = Duration::from_millis(700);

@@ -16,7 +16,7 @@ use super::client::{Client, OpenConnection, pause, text, topic_of};
 use super::recreated_topic::RECREATED;
 use super::{Activities, Activity, Workload};
 use crate::isolation::{note, now_ms};
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::TRANSACTION_STATE_TOPIC;
 use kavka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};

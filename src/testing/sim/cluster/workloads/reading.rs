@@ -7,7 +7,7 @@ use kavka_history::history::Isolation;
 
 use super::super::log_files::StoredBatch;
 use super::client::{Client, topic_of};
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kavka_protocol::messages::fetch_response::PartitionData;

@@ -22,7 +22,7 @@ use super::producers::{keyed_record, new_value};
 use super::transactions::{Instance, STATE};
 use super::{Activities, Activity, Workload};
 use crate::isolation::{note, now_ms};
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kavka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};

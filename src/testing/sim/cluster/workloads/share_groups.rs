@@ -21,7 +21,7 @@ use super::offsets::OFFSETS;
 use super::producers::{PLAIN, keep_producing, new_value};
 use super::workers::{SentRecords, live_and_die};
 use super::{Activities, Activity, Workload};
-use kavka_metadata::{ConfigResource, ConfigResourceType};
+use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
 use kavka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kavka_protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};

@@ -29,7 +29,7 @@ use super::offsets::OFFSETS;
 use super::producers::{COMPACTED, NewRecord, Sequence, keyed_record, new_value};
 use super::{Activities, Activity, Workload};
 use crate::isolation::note;
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::TRANSACTION_STATE_TOPIC;
 use kavka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;

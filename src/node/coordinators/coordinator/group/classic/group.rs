@@ -22,7 +22,6 @@ use indexmap::IndexMap;
 
 use self::ClassicGroupState::{CompletingRebalance, Empty, PreparingRebalance, Stable};
 use crate::group::assignor::TopicPartitions;
-use crate::group::migration::embedded_protocol as embedded;
 use crate::group::shard::groups::MemberClaim;
 use crate::group::{NameCounts, count_names, most_voted, owned, owned_bytes};
 use crate::runtime::Token;
@@ -500,7 +499,8 @@ impl ClassicGroup {
         let protocol = self
             .protocol_name()
             .filter(|_| self.uses_consumer_group_protocol())?;
-        let topics = embedded::subscribed_topics(&member.metadata(protocol)?).ok()?;
+        let topics =
+            kavka_concepts::embedded_protocol::subscribed_topics(&member.metadata(protocol)?).ok()?;
         Some(HashSet::from_iter(topics))
     }
 

@@ -9,8 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 use twox_hash::XxHash3_64;
 use uuid::Uuid;
 
-use kavka_metadata::MetadataImage;
-use kavka_metadata::topics::TopicImage;
+use kavka_metadata::{MetadataImage, TopicImage};
 use kavka_protocol::StrBytes;
 
 const TOPIC_HASH_MAGIC: u8 = 0;

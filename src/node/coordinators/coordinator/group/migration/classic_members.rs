@@ -48,8 +48,8 @@ impl GroupShard {
             return Ok(join.refused(member_id, ErrorCode::MemberIdRequired));
         }
         let member = consumer.find_or_replace_member(&joining, is_new)?;
-        let subscription =
-            embedded::subscription(&protocol.metadata).map_err(|_| ErrorCode::InconsistentGroupProtocol)?;
+        let subscription = kavka_concepts::embedded_protocol::subscription(&protocol.metadata)
+            .map_err(|_| ErrorCode::InconsistentGroupProtocol)?;
         // As for a ConsumerGroupHeartbeat, the new subscription is written, and may raise the group epoch.
         let mut updated = member.clone();
         updated.update_from_classic(&joining, &subscription);
@@ -120,7 +120,7 @@ impl GroupShard {
             ]));
         }
         let assigned = without_epochs(&member.assigned);
-        let assignment = embedded::version(&protocol.metadata)
+        let assignment = kavka_concepts::embedded_protocol::version(&protocol.metadata)
             .and_then(|version| embedded::serialize_assignment(&assigned, version, &self.image))
             .map_err(|_| ErrorCode::UnknownServerError)?;
         let response = SyncGroupResponse::default()

@@ -118,7 +118,7 @@ fn assign_targets(
         if let Some(converted) = classic.member_mut(&member.member_id) {
             let target = group.target_of(member);
             let subscription = converted.metadata(&protocol).unwrap_or_default();
-            converted.assignment = embedded::version(&subscription)
+            converted.assignment = kavka_concepts::embedded_protocol::version(&subscription)
                 .and_then(|version| embedded::serialize_assignment(&target, version, image))
                 .map_err(|_| cannot_downgrade(group.group_id()))?;
         }

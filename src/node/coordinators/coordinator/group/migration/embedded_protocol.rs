@@ -6,14 +6,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::group::assignor::TopicPartitions;
 use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::embedded_protocol::{MalformedProtocol, assignment, subscription, version};
 use kavka_metadata::MetadataImage;
 use kavka_protocol::records::consumer_protocol::consumer_protocol_assignment::TopicPartition;
 use kavka_protocol::records::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use kavka_protocol::{Encodable, StrBytes};
-
-pub use kavka_concepts::embedded_protocol::{
-    MalformedProtocol, assignment, subscribed_topics, subscription, version,
-};
 
 /// Topics that do not exist any more are left out.
 pub fn serialize_assignment(

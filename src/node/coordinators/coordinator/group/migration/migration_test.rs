@@ -52,7 +52,7 @@ fn classic_of(protocol: &str, member_id: &str, owned: &[(&str, &[i32])]) -> Join
 }
 
 fn assignment_of(bytes: &Bytes) -> Vec<(String, Vec<i32>)> {
-    let assignment = embedded::assignment(bytes).unwrap();
+    let assignment = kavka_concepts::embedded_protocol::assignment(bytes).unwrap();
     let topics = assignment.assigned_partitions.into_iter();
     topics
         .map(|topic| (topic.topic.to_string(), topic.partitions))

@@ -241,8 +241,8 @@ fn assigned_partitions(
     if member.assignment.is_empty() {
         return Ok(TopicPartitions::new());
     }
-    let assignment =
-        embedded::assignment(&member.assignment).map_err(|_| cannot_upgrade(classic, MALFORMED))?;
+    let assignment = kavka_concepts::embedded_protocol::assignment(&member.assignment)
+        .map_err(|_| cannot_upgrade(classic, MALFORMED))?;
     // A consumer group has no place for user data. With `cooperative-sticky` none is lost: librdkafka's
     // leader only copies it from each member's subscription, and the member does not read it.
     let has_user_data = assignment.user_data.as_ref().is_some_and(|data| !data.is_empty());
@@ -265,5 +265,5 @@ fn subscription_of(
         return Err(ErrorCode::UnknownServerError.into());
     };
     let metadata = classic_member.metadata(protocol).unwrap_or_default();
-    embedded::subscription(&metadata).map_err(|_| cannot_upgrade(classic, MALFORMED))
+    kavka_concepts::embedded_protocol::subscription(&metadata).map_err(|_| cannot_upgrade(classic, MALFORMED))
 }

@@ -21,7 +21,7 @@ use crate::group::shard::timers::GroupTimer;
 use crate::group::shard::{GroupOutcome, GroupShard};
 use crate::runtime::TimerEvent;
 use crate::runtime::shard::EXPIRY_SLICE;
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 use kavka_protocol::StrBytes;
 use kavka_telemetry::info;
 

@@ -4,8 +4,8 @@ use crate::group::fixture_test::*;
 use crate::runtime::CoordinatorShard;
 use crate::runtime::driver::driver_test::MemoryLog;
 use crate::runtime::loader::load;
+use kavka_concepts::TopicPartition;
 use kavka_io::clock::MonotonicMs;
-use kavka_log::TopicPartition;
 use kavka_record::{BatchBuilder, BatchOptions};
 
 fn commit_many(fixture: &mut Fixture, group: &str, partitions: std::ops::Range<i32>) {

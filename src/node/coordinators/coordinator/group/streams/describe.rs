@@ -8,7 +8,7 @@ use super::tasks::{Task, TaskOffsets, TaskRole, by_subtopology};
 use super::topology::{InternalTopic, StreamsTopology};
 use crate::group::shard::GroupShard;
 use kavka_collections::stable_sort::StableSort;
-use kavka_config::java_order::sort_as_java_hash_map;
+use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_protocol::StrBytes;
 use kavka_protocol::messages::streams_group_describe_response::{
     Assignment, DescribedGroup, Endpoint, KeyValue, Member, Subtopology, TaskIds, TaskOffset, TopicInfo,

@@ -15,7 +15,7 @@ use indexmap::IndexMap;
 use super::response::StreamsStatus;
 use super::topology::{InternalTopic, StreamsTopology, Subtopology};
 use kavka_collections::stable_sort::CollectByInsert;
-use kavka_config::java_order::sort_as_java_hash_map;
+use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 

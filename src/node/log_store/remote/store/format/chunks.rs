@@ -8,7 +8,8 @@ use zstd::bulk::{Compressor, Decompressor};
 use zstd::zstd_safe::compress_bound;
 
 use super::cipher::{Cipher, OVERHEAD_BYTES};
-use crate::store::{StoreError, StoreResult, damaged};
+use crate::store::damaged;
+use kavka_buckets::{StoreError, StoreResult};
 use kavka_config::store_settings::CHUNK_BYTES_MAX;
 
 pub(crate) const BLOCK_BYTES: u64 = 1 << 20;

@@ -7,8 +7,8 @@ use super::keys::{Object, ObjectKeys};
 use super::manifest::Manifest;
 use crate::RemoteSegment;
 use crate::store::test_support::Sample;
+use kavka_concepts::TopicPartition;
 use kavka_config::store_settings::CustomFields;
-use kavka_log::TopicPartition;
 
 fn segment() -> RemoteSegment {
     RemoteSegment::clone(&Sample::new(0..9, 0..9, 1).segment)

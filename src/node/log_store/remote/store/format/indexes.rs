@@ -5,7 +5,8 @@ use std::sync::Arc;
 use bytes::Buf;
 
 use crate::RemoteSegment;
-use crate::store::{StoreResult, damaged};
+use crate::store::damaged;
+use kavka_buckets::StoreResult;
 use kavka_log::AbortedTxn;
 
 /// A longer index is thinned out. In a segment of a GiB, that leaves an entry for each 128 KiB.

@@ -6,8 +6,8 @@
 use bytes::Bytes;
 
 use crate::RemoteSegment;
-use crate::store::{StoreError, StoreResult, damaged};
-use kavka_buckets::is_plain_key;
+use crate::store::damaged;
+use kavka_buckets::{StoreError, StoreResult, is_plain_key};
 use kavka_concepts::ids::uuid_text;
 use kavka_config::store_settings::CustomFields;
 use kavka_record::varint::put_varlong;

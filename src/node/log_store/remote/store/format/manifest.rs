@@ -13,7 +13,8 @@ use serde_json::Value;
 use super::chunks::{ChunkIndex, decode_ends, encode_sizes};
 use super::cipher::WrappedKey;
 use crate::RemoteSegment;
-use crate::store::{StoreResult, damaged};
+use crate::store::damaged;
+use kavka_buckets::StoreResult;
 use kavka_concepts::ids::uuid_text;
 
 /// The most bytes of an indexes object.

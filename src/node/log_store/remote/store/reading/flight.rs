@@ -5,7 +5,7 @@ use std::task::{Poll, Waker};
 
 use parking_lot::Mutex;
 
-use crate::store::StoreResult;
+use kavka_buckets::StoreResult;
 
 pub(super) struct Flight<T>(Mutex<(Option<StoreResult<T>>, Vec<Waker>)>);
 

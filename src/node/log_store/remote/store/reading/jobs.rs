@@ -10,7 +10,8 @@ use tokio::time::Instant;
 use super::flight::Flight;
 use super::{FAILURE_TIME, Reader, SegmentKey};
 use crate::RemoteSegment;
-use crate::store::{StoreError, interrupted};
+use crate::store::interrupted;
+use kavka_buckets::StoreError;
 use kavka_telemetry::warn;
 
 const LOG_INTERVAL: Duration = Duration::from_secs(10);

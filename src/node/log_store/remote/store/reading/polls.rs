@@ -22,7 +22,8 @@ use super::walk::{Place, Stop, Walk};
 use super::{Reader, SegmentKey};
 use crate::RemoteSegment;
 use crate::store::format::indexes::Indexes;
-use crate::store::{ReadRequest, RemoteRead, StoreError, StoreResult, damaged};
+use crate::store::{ReadRequest, RemoteRead, damaged};
+use kavka_buckets::{StoreError, StoreResult};
 
 /// What was loaded stays in the cache this long for its reader. The time doubles whenever the reader has come
 /// too late.

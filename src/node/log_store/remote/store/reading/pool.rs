@@ -20,7 +20,8 @@ use tokio::time::Instant;
 
 use super::flight::Flight;
 use super::{FAILURE_TIME, IDLE_TIME, SegmentKey};
-use crate::store::{StoreError, StoreResult, interrupted};
+use crate::store::interrupted;
+use kavka_buckets::{StoreError, StoreResult};
 
 /// About what the maps and an entry's own fields take.
 const ENTRY_BYTES: usize = 512;

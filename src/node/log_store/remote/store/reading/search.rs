@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use super::Reader;
 use crate::RemoteSegment;
-use crate::store::{ReadRequest, RemoteRead, StoreResult, blocking, damaged};
+use crate::store::{ReadRequest, RemoteRead, blocking, damaged};
+use kavka_buckets::StoreResult;
 use kavka_io::disk::FileSlice;
 use kavka_log::{TimestampAndOffset, search_batch};
 use kavka_record::effort::Allowance;

@@ -17,8 +17,7 @@ use super::span::{Block, Span};
 use crate::RemoteSegment;
 use crate::store::ReadRequest;
 use crate::store::format::indexes::{Indexes, OffsetEntry};
-use kavka_record::record_batch::ATTRIBUTES_OFFSET;
-use kavka_record::{BatchHeader, RECORD_BATCH_OVERHEAD, crc_is_valid};
+use kavka_record::{ATTRIBUTES_OFFSET, BatchHeader, RECORD_BATCH_OVERHEAD, crc_is_valid};
 
 /// One walk checks about this many bytes at most, because it runs on a thread for requests.
 const WALK_BYTES_MAX: u64 = 8 << 20;

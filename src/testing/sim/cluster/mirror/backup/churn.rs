@@ -12,7 +12,7 @@ use super::{COMPACTED, HOME, INPUT, Recorders, Wish, begin, begin_on, settle};
 use crate::cluster::bucket::Mood;
 use crate::cluster::faults::has_key;
 use crate::isolation::{Isolated, note, now_ms};
-use kavka_metadata::ConfigResource;
+use kavka_concepts::ConfigResource;
 use kavka_protocol::ApiKey;
 use kavka_test_support::seeds::run_seeds;
 

@@ -13,8 +13,8 @@ use super::times::{StoredLog, StoredTopic, Time};
 use crate::cluster::workloads::offsets::{GROUP, OFFSETS};
 use crate::cluster::workloads::producers::COMPACTED;
 use crate::cluster::workloads::transactions::INPUT;
+use kavka_concepts::TopicPartition;
 use kavka_concepts::ids::uuid_text;
-use kavka_log::TopicPartition;
 
 impl StoredLog {
     pub fn at(&self, offset: i64) -> Option<&Entry> {

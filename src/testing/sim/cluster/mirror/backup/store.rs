@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::times::{Objects, PREFIX, Time, number_in};
 use crate::cluster::bucket::Mood;
 use crate::isolation::{note, now_ms};
-use kavka_remote::store::{Bucket, StoreError, StoreResult, Upload};
+use kavka_buckets::{Bucket, StoreError, StoreResult, Upload};
 
 pub const REPLACED: &str = "is replaced with other bytes";
 const FOREIGN: &[u8] = b"foreign";

@@ -11,7 +11,7 @@ use super::times::StoredLog;
 use crate::cluster::workloads::producers::COMPACTED;
 use crate::cluster::workloads::transactions::INPUT;
 use crate::isolation::note;
-use kavka_log::TopicPartition;
+use kavka_concepts::TopicPartition;
 
 struct Restored<'a> {
     site: SiteId,
