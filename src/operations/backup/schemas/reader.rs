@@ -1,9 +1,31 @@
 //! Keeps the schemas of a backup current.
 //!
-//! No registry tells what has changed. So each checkpoint compares the numbers of versions: of all subjects
-//! if the highest id may have risen, and else of those that new records may use, since an old id can get
-//! another subject. It fetches the subjects that differ or have a new id, and a few others in turn for their
-//! configs.
+//! No registry tells what has changed, and fetching all subjects for each checkpoint would take too long. So
+//! the reader remembers how fresh its copy of each subject is. A new process wants them all.
+//!
+//! ```text
+//! state      event                                                         next state
+//! Current    records have arrived that may use the subject, the highest    Suspect
+//!            id may have risen, a reference names a version that it
+//!            lacks, or it is unlisted or was hidden
+//! Current,   a new id belongs to it, there are too many new ids to ask,    Wanted
+//! Suspect    or it has its turn, which finds changes of its config
+//! Suspect    the registry has the same numbers of versions, or none        Current
+//! Refused    the registry answers                                          Wanted
+//! any        it is fetched with all its versions                           Current
+//! any        the registry refuses to show it                               Refused
+//! ```
+//!
+//! Each reading asks for all subjects but the current ones. It keeps those that are named after a chosen
+//! topic or after none, and those that they refer to. A subject that the registry no longer lists is asked
+//! for by name, and the document has two flags that tell a restore what came of such requests:
+//!
+//! ```text
+//! the registry                 the subject in the document
+//! lists it, but refuses it     stays as last seen, with `is_outdated` until it is fetched again
+//! neither lists nor shows it   stays as last seen, with `may_be_hidden` in place of `is_outdated`
+//! says that it is deleted      stays for `GRACE_SECONDS`, and for the last checkpoint of its topic
+//! ```
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +33,12 @@ use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, timeout};
 
 use super::{Schemas, Subject, Version};
-use crate::backup::format::{Catalog, DOCUMENT_BYTES_MAX, Object, encode};
-use crate::backup::{Backup, Recording};
-use crate::error::{At, refuse};
-use crate::schemas::listing::Listing;
-use crate::schemas::rules::{may_be_shared, topic_of};
-use crate::schemas::unless_hidden;
-use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
+use crate::format::{Catalog, DOCUMENT_BYTES_MAX, Object, encode};
+use crate::{Backup, Recording};
+use kavka_copying::schemas::listing::Listing;
+use kavka_copying::schemas::rules::{may_be_shared, topic_of};
+use kavka_copying::schemas::unless_hidden;
+use kavka_copying::{At, CopyError, CopyResult, SIDE_BY_SIDE, refuse};
 use kavka_registry::client::RegistryClient;
 use kavka_registry::copying::context_and_name;
 
@@ -28,35 +49,88 @@ const GRACE_SECONDS: u32 = 300;
 
 #[derive(Default)]
 pub(crate) struct SchemaReader {
+    /// True once `document` has been loaded from the newest checkpoint.
     has_begun: bool,
     document: Schemas,
-    visits: BTreeMap<String, Visit>,
+    /// It outlasts a reading that runs out of time, so the next one does not begin anew.
+    freshness: BTreeMap<String, Freshness>,
+    /// When the registry last listed each subject.
+    listed: BTreeMap<String, Instant>,
     /// What the registry has last told of each context.
     highest_ids: BTreeMap<String, u32>,
+    /// The manifest of each topic at the last reading. Another one means that records may have arrived.
     manifests: BTreeMap<String, Object>,
     /// They name what the registry did not show at the last reading.
     notes: Vec<String>,
-    /// The subjects of which nothing shows that they exist.
+    /// The subjects of which nothing shows that they exist. A request for one may be forbidden for that very
+    /// reason, which is then no refusal.
     guessed: BTreeSet<String>,
 }
 
-/// It outlasts a reading that runs out of time, so the next one does not begin anew.
-#[derive(Default)]
-struct Visit {
-    listed: Option<Instant>,
-    /// It is missing if the subject must be fetched.
-    fetched: Option<Instant>,
-    may_differ: bool,
-    was_refused: bool,
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Freshness {
+    /// It must be fetched with all its versions.
+    #[default]
+    Wanted,
+    /// It is wanted too, and the user has been warned.
+    Refused,
+    /// Nothing hints at a change.
+    Current { fetched: Instant },
+    /// It is fetched only if the numbers of its versions differ from the registry's.
+    Suspect { fetched: Instant },
+}
+
+impl Freshness {
+    fn fetched(self) -> Option<Instant> {
+        match self {
+            Self::Current { fetched } | Self::Suspect { fetched } => Some(fetched),
+            Self::Wanted | Self::Refused => None,
+        }
+    }
+
+    fn suspect(&mut self) {
+        if let Self::Current { fetched } = *self {
+            *self = Self::Suspect { fetched };
+        }
+    }
+
+    fn want(&mut self) {
+        if *self != Self::Refused {
+            *self = Self::Wanted;
+        }
+    }
+
+    fn on_answer(&mut self) {
+        if *self == Self::Refused {
+            *self = Self::Wanted;
+        }
+    }
+
+    fn on_no_change(&mut self) {
+        if let Self::Suspect { fetched } = *self {
+            *self = Self::Current { fetched };
+        }
+    }
+
+    /// Returns true if the refusal is news.
+    fn on_refusal(&mut self) -> bool {
+        std::mem::replace(self, Self::Refused) != Self::Refused
+    }
 }
 
 impl Subject {
+    /// The number of each version, and whether it is live.
+    fn numbers(&self) -> BTreeMap<u32, bool> {
+        let versions = self.versions.iter();
+        versions.map(|(number, it)| (*number, !it.is_deleted)).collect()
+    }
+
     fn bytes(&self) -> usize {
         self.versions.values().map(|it| it.schema.text.len()).sum()
     }
 }
 
-fn check_size(bytes: usize) -> MirrorResult {
+fn check_size(bytes: usize) -> CopyResult {
     if bytes > DOCUMENT_BYTES_MAX {
         refuse!(
             "The schemas have over {} MiB. Split the topics among several backups.",
@@ -72,7 +146,7 @@ async fn fetch(
     name: &str,
     known: Option<BTreeMap<u32, bool>>,
     guessed: &BTreeSet<String>,
-) -> MirrorResult<Option<Subject>> {
+) -> CopyResult<Option<Subject>> {
     let mut numbers = registry.all_versions(name).await;
     if guessed.contains(name) {
         numbers = unless_hidden(numbers);
@@ -113,7 +187,7 @@ async fn unless_deleted(registry: &RegistryClient, names: Vec<String>) -> BTreeM
     kept.into_iter().flatten().collect()
 }
 
-async fn last_document(backup: &Backup) -> MirrorResult<Schemas> {
+async fn last_document(backup: &Backup) -> CopyResult<Schemas> {
     if let Some(number) = backup.checkpoint_numbers().await?.pop()
         && let Some(object) = backup.read_checkpoint(number).await?.schemas
     {
@@ -130,7 +204,7 @@ impl SchemaReader {
         settings: &Recording,
         registry: &RegistryClient,
         catalog: &Catalog,
-    ) -> MirrorResult<String> {
+    ) -> CopyResult<String> {
         if !self.has_begun {
             self.document = match last_document(backup).await {
                 Err(error) if error.is_loss() => Schemas::default(),
@@ -158,18 +232,11 @@ impl SchemaReader {
         let unlisted = Vec::from_iter(unlisted.cloned());
         let update = async {
             let kept = unless_deleted(registry, unlisted).await;
-            for (name, subject) in &mut self.document.subjects {
-                subject.may_be_hidden = kept.get(name) == Some(&true);
-                if subject.may_be_hidden {
-                    subject.is_outdated = false;
-                    self.guessed.insert(name.clone());
-                }
-            }
-            for name in kept.into_keys() {
-                self.visits.entry(name.clone()).or_default().may_differ = true;
-                chosen.insert(name);
-            }
-            self.find_due(registry, catalog).await?;
+            self.note_unlisted(&kept, &listing);
+            chosen.extend(kept.into_keys());
+            self.suspect_users_of_news(catalog);
+            self.follow_new_ids(registry).await?;
+            self.want_oldest();
             self.visit_with_references(backup, registry, chosen).await
         };
         timeout(limit(60), update)
@@ -179,7 +246,7 @@ impl SchemaReader {
             subject.is_shared = is_shared(name);
         }
         let empty = self
-            .visits
+            .freshness
             .keys()
             .filter(|name| !self.document.subjects.contains_key(*name));
         let mut judgement = listing.judge(empty);
@@ -194,10 +261,26 @@ impl SchemaReader {
     }
 
     /// Fails if the registry has refused to show a subject when it was last asked.
-    pub fn check_whole(&self) -> MirrorResult {
-        match self.visits.iter().find(|(_, visit)| visit.was_refused) {
+    pub fn check_whole(&self) -> CopyResult {
+        match self.freshness.iter().find(|(_, it)| **it == Freshness::Refused) {
             Some((name, _)) => refuse!("The subject {name} cannot be read."),
             None => Ok(()),
+        }
+    }
+
+    /// `kept` has the unlisted subjects that are not known to be deleted, and whether each is forbidden.
+    fn note_unlisted(&mut self, kept: &BTreeMap<String, bool>, listing: &Listing) {
+        for (name, subject) in &mut self.document.subjects {
+            // It may have got versions while it was hidden, and no other sign of them is left.
+            let is_back = subject.may_be_hidden && listing.names.contains(name);
+            if is_back || kept.contains_key(name) {
+                self.freshness.entry(name.clone()).or_default().suspect();
+            }
+            subject.may_be_hidden = kept.get(name) == Some(&true);
+            if subject.may_be_hidden {
+                subject.is_outdated = false;
+                self.guessed.insert(name.clone());
+            }
         }
     }
 
@@ -209,7 +292,7 @@ impl SchemaReader {
         catalog: &Catalog,
     ) -> BTreeSet<String> {
         for name in &names {
-            self.visits.entry(name.clone()).or_default().listed = Some(Instant::now());
+            self.listed.insert(name.clone(), Instant::now());
         }
         let ending = catalog.endings.iter().filter(|ending| {
             catalog
@@ -219,7 +302,7 @@ impl SchemaReader {
         });
         let ending = BTreeSet::from_iter(ending.map(|it| it.topic.as_str()));
         for name in self.document.subjects.keys() {
-            let listed = self.visits.get(name).and_then(|it| it.listed);
+            let listed = self.listed.get(name);
             if ending.contains(topic_of(name))
                 || listed.is_some_and(|at| at.elapsed() < backup.seconds(GRACE_SECONDS))
             {
@@ -229,21 +312,28 @@ impl SchemaReader {
         names
     }
 
-    async fn find_due(&mut self, registry: &RegistryClient, catalog: &Catalog) -> MirrorResult {
+    /// An old id can get another subject, so new records make a subject suspect even without a new id.
+    fn suspect_users_of_news(&mut self, catalog: &Catalog) {
         let has_news =
             |topic: &str| catalog.topics.get(topic).map(|it| &it.manifest) != self.manifests.get(topic);
         let has_any_news = catalog.topics.keys().any(|topic| has_news(topic));
-        for (name, visit) in &mut self.visits {
-            visit.may_differ |= has_news(topic_of(name)) || has_any_news && may_be_shared(name);
+        for (name, freshness) in &mut self.freshness {
+            if has_news(topic_of(name)) || has_any_news && may_be_shared(name) {
+                freshness.suspect();
+            }
         }
         self.manifests = catalog
             .topics
             .iter()
             .map(|(name, it)| (name.clone(), it.manifest.clone()))
             .collect();
+    }
+
+    /// If the registry does not tell the highest id of a context, the next ten ids are tried.
+    async fn follow_new_ids(&mut self, registry: &RegistryClient) -> CopyResult {
         for (context, known) in self.document.highest_ids() {
             let told = match registry.highest_id(&context, known).await.at_source() {
-                Err(MirrorError::Refused(_)) => None,
+                Err(CopyError::Refused(_)) => None,
                 told => told?,
             };
             let last = self.highest_ids.get(&context).copied();
@@ -254,32 +344,31 @@ impl SchemaReader {
             let first = told.and(last).unwrap_or(known.max(last.unwrap_or(0)));
             let end = told.unwrap_or(first.saturating_add(10));
             let are_too_many = end.checked_sub(first).is_none_or(|count| count > NEW_IDS_MAX);
-            for (_, visit) in self
-                .visits
-                .iter_mut()
-                .filter(|(name, _)| context_and_name(name).0 == context)
-            {
-                (visit.may_differ, visit.fetched) = (true, visit.fetched.filter(|_| !are_too_many));
+            let all = self.freshness.iter_mut();
+            for (_, freshness) in all.filter(|(name, _)| context_and_name(name).0 == context) {
+                match are_too_many {
+                    true => freshness.want(),
+                    false => freshness.suspect(),
+                }
             }
             for id in (first..end).take_while(|_| !are_too_many) {
                 for (name, _) in unless_hidden(registry.users_of_id(&context, id + 1).await).at_source()? {
-                    self.visits.entry(name).or_default().fetched = None;
+                    self.freshness.entry(name).or_default().want();
                 }
             }
             self.highest_ids.extend(told.map(|id| (context, id)));
         }
-        let mut waiting = Vec::from_iter(
-            self.visits
-                .values_mut()
-                .map(|it| &mut it.fetched)
-                .filter(|it| it.is_some()),
-        );
-        waiting.sort();
+        Ok(())
+    }
+
+    /// Nothing hints at a changed config, so the subjects take turns.
+    fn want_oldest(&mut self) {
+        let mut waiting = Vec::from_iter(self.freshness.values_mut().filter(|it| it.fetched().is_some()));
+        waiting.sort_by_key(|it| it.fetched());
         waiting
             .into_iter()
             .take(SUBJECTS_IN_TURN)
-            .for_each(|it| *it = None);
-        Ok(())
+            .for_each(Freshness::want);
     }
 
     /// Leaves only the `chosen` subjects in the document, and those that they refer to.
@@ -288,7 +377,7 @@ impl SchemaReader {
         backup: &Backup,
         registry: &RegistryClient,
         mut chosen: BTreeSet<String>,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let (mut next, mut sought) = (chosen.clone(), BTreeSet::new());
         while !next.is_empty() {
             self.visit(backup, registry, &next).await?;
@@ -305,7 +394,9 @@ impl SchemaReader {
                         .is_none_or(|it| !it.versions.contains_key(&number))
                         && sought.insert((target.clone(), number));
                     self.guessed.remove(&target);
-                    self.visits.entry(target.clone()).or_default().may_differ |= is_sought;
+                    if is_sought {
+                        self.freshness.entry(target.clone()).or_default().suspect();
+                    }
                     if chosen.insert(target.clone()) || is_sought {
                         next.insert(target);
                     }
@@ -313,30 +404,25 @@ impl SchemaReader {
             }
         }
         self.document.subjects.retain(|name, _| chosen.contains(name));
-        self.visits.retain(|name, _| chosen.contains(name));
+        self.freshness.retain(|name, _| chosen.contains(name));
+        self.listed.retain(|name, _| chosen.contains(name));
         Ok(())
     }
 
+    /// Asks for those of `names` that are not current, and first for those that must be fetched in any case.
     async fn visit(
         &mut self,
         backup: &Backup,
         registry: &RegistryClient,
         names: &BTreeSet<String>,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let (subjects, mut due) = (&mut self.document.subjects, Vec::new());
         for name in names {
-            let visit = self.visits.entry(name.clone()).or_default();
-            let known = visit.fetched.and(subjects.get(name));
-            if visit.may_differ || known.is_none() {
-                due.push((
-                    name,
-                    known.map(|it| {
-                        it.versions
-                            .iter()
-                            .map(|(number, it)| (*number, !it.is_deleted))
-                            .collect::<BTreeMap<_, _>>()
-                    }),
-                ));
+            let freshness = self.freshness.entry(name.clone()).or_default();
+            match (freshness, subjects.get(name)) {
+                (Freshness::Current { .. }, Some(_)) => {}
+                (Freshness::Suspect { .. }, Some(known)) => due.push((name, Some(known.numbers()))),
+                _ => due.push((name, None)),
             }
         }
         due.sort_by_key(|(_, known)| known.is_some());
@@ -346,28 +432,55 @@ impl SchemaReader {
             .map(|(name, known)| async move { (name, fetch(registry, name, known, guessed).await) })
             .buffer_unordered(SIDE_BY_SIDE);
         while let Some((name, result)) = results.next().await {
-            let visit = self.visits.entry(name.clone()).or_default();
-            visit.was_refused &= result.is_err();
-            visit.fetched = match result {
-                Ok(None) => visit.fetched,
+            let freshness = self.freshness.entry(name.clone()).or_default();
+            if result.is_ok() {
+                freshness.on_answer();
+            }
+            match result {
+                Ok(None) => freshness.on_no_change(),
                 Ok(Some(subject)) => {
                     bytes = bytes + subject.bytes() - subjects.get(name).map_or(0, Subject::bytes);
                     check_size(bytes)?;
                     subjects.insert(name.clone(), subject);
-                    Some(Instant::now())
+                    let fetched = Instant::now();
+                    *freshness = Freshness::Current { fetched };
                 }
                 // One subject must not keep all others out of the backup.
-                Err(MirrorError::Refused(why)) => {
+                Err(CopyError::Refused(why)) => {
                     subjects.entry(name.clone()).or_default().is_outdated = true;
-                    if !std::mem::replace(&mut visit.was_refused, true) {
+                    if freshness.on_refusal() {
                         backup.say(format!("Warning: The subject {name} cannot be read. {why}"));
                     }
-                    None
                 }
                 Err(error) => return Err(error),
-            };
-            visit.may_differ = false;
+            }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod reader_test {
+    use super::Freshness::{Current, Refused, Suspect, Wanted};
+    use super::*;
+
+    #[test]
+    fn freshness_follows_its_table() {
+        let fetched = Instant::now();
+        let (current, suspect) = (Current { fetched }, Suspect { fetched });
+        let after = |event: fn(&mut Freshness)| {
+            let mut states = [Wanted, Refused, current, suspect];
+            states.iter_mut().for_each(event);
+            states
+        };
+        assert_eq!(after(Freshness::suspect), [Wanted, Refused, suspect, suspect]);
+        assert_eq!(after(Freshness::want), [Wanted, Refused, Wanted, Wanted]);
+        assert_eq!(after(Freshness::on_answer), [Wanted, Wanted, current, suspect]);
+        assert_eq!(
+            after(Freshness::on_no_change),
+            [Wanted, Refused, current, current]
+        );
+        let mut state = current;
+        assert_eq!([state.on_refusal(), state.on_refusal()], [true, false]);
     }
 }
