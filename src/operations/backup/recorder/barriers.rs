@@ -1,7 +1,8 @@
-//! Reads the log ends that positions wait for, while topics may be created and deleted.
+//! Reads the barrier for a reading of positions, while topics may be created and deleted.
 //!
-//! `positions/barrier.rs` has the rule. A backup does not follow transactions itself. So it waits until the
-//! source has none open below the barrier, and then reads the ends again, which now lie beyond the markers.
+//! The ends are read after the positions, so they cover all that a group wrote before it committed. A backup
+//! does not follow transactions itself. So it waits until the source has none open below the barrier, and
+//! then reads the ends again, which now lie beyond the markers.
 //!
 //! The survey learns of a new or deleted topic seconds later. A barrier waits for that and does not start
 //! over, because a busy cluster has changed another topic by then.
@@ -12,17 +13,16 @@ use tokio::time::{Instant, sleep};
 
 use super::Recorder;
 use super::completion::{LOOK_AGAIN_SECONDS, Reading};
-use crate::check::some_of;
-use crate::error::{At, refuse};
-use crate::positions::{Barrier, LogEnd};
-use crate::reading::confirmation::newest_epoch;
-use crate::reading::trust::Agreement;
-use crate::reading::{answer_for, is_still_shown, may_be, partitions_of, some_offsets};
-use crate::{MirrorResult, configs};
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_cluster_client::{Metadata, Topic};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::MARK_KEY;
+use kavka_copying::positions::{Barrier, LogEnd};
+use kavka_copying::reading::confirmation::newest_epoch;
+use kavka_copying::reading::trust::Agreement;
+use kavka_copying::reading::{answer_for, is_still_shown, may_be, partitions_of, some_offsets};
+use kavka_copying::sentences::some_of;
+use kavka_copying::{At, CopyResult, configs, refuse};
 use kavka_protocol::special_timestamps::LATEST;
 
 /// By default, brokers allow no longer transaction.
@@ -47,7 +47,7 @@ impl Recorder<'_> {
         &self,
         reading: &mut Reading,
         agreement: Option<Agreement>,
-    ) -> MirrorResult<Barrier> {
+    ) -> CopyResult<Barrier> {
         let mut expected = self.ledger.borrow().expected_topics.clone();
         let metadata = self.trust.confirm().await?;
         expected.extend(self.expect_topics(&metadata));
@@ -67,7 +67,7 @@ impl Recorder<'_> {
     }
 
     /// It leaves out a recreated topic, whose ends say nothing about the one that is being copied.
-    pub(super) async fn source_ends(&self) -> MirrorResult<Barrier> {
+    pub(super) async fn source_ends(&self) -> CopyResult<Barrier> {
         let metadata = self.trust.confirm().await?;
         let mut listing = self.listing(&metadata).await?;
         listing.retain(|name, listed| {
@@ -80,7 +80,7 @@ impl Recorder<'_> {
         self.first_ends(&listing).await
     }
 
-    async fn listing<'m>(&self, metadata: &'m Metadata) -> MirrorResult<Listing<'m>> {
+    async fn listing<'m>(&self, metadata: &'m Metadata) -> CopyResult<Listing<'m>> {
         let mut listing = Listing::from_iter(self.chosen(metadata));
         listing.retain(|name, _| !self.ledger.borrow().skips_until_restored(name));
         self.check_permitted(&listing)?;
@@ -89,7 +89,7 @@ impl Recorder<'_> {
     }
 
     /// No wait makes up for a missing permission, so the user hears of it at once.
-    fn check_permitted(&self, listing: &Listing<'_>) -> MirrorResult {
+    fn check_permitted(&self, listing: &Listing<'_>) -> CopyResult {
         let (ledger, is_listed) = (self.ledger.borrow(), |name: &str| listing.contains_key(name));
         if let Some((name, reason)) = ledger.left_out.iter().find(|(name, _)| is_listed(name)) {
             self.needs_survey.set(true);
@@ -106,7 +106,7 @@ impl Recorder<'_> {
     }
 
     /// Producers can write to a restored topic before the survey sees that its mark is gone.
-    async fn check_still_restored(&self) -> MirrorResult {
+    async fn check_still_restored(&self) -> CopyResult {
         let names = self.ledger.borrow().being_restored.clone();
         let names = Vec::from_iter(names.iter().map(String::as_str));
         let described = configs::describe(&self.brief, &names, &[MARK_KEY]).await;
@@ -120,18 +120,14 @@ impl Recorder<'_> {
         Ok(())
     }
 
-    async fn first_ends(&self, listing: &Listing<'_>) -> MirrorResult<Barrier> {
+    async fn first_ends(&self, listing: &Listing<'_>) -> CopyResult<Barrier> {
         let names = Vec::from_iter(listing.iter().flat_map(|(name, it)| partitions_of(name, it)));
         self.with_ends_of(names, listing, Barrier::default()).await
     }
 
     /// Reads and returns new metadata, and takes the topics that it lacks out of the barrier. `await_ledger`
     /// checks that they were deleted.
-    async fn keep_shown_topics(
-        &self,
-        listing: &Listing<'_>,
-        barrier: &mut Barrier,
-    ) -> MirrorResult<Metadata> {
+    async fn keep_shown_topics(&self, listing: &Listing<'_>, barrier: &mut Barrier) -> CopyResult<Metadata> {
         let now = self.brief.metadata(None).await.at_source()?;
         self.expect_topics(&now);
         barrier
@@ -145,7 +141,7 @@ impl Recorder<'_> {
         names: Vec<TopicPartition>,
         listing: &Listing<'_>,
         mut barrier: Barrier,
-    ) -> MirrorResult<Barrier> {
+    ) -> CopyResult<Barrier> {
         let ends = some_offsets(&self.brief, &names, LATEST).await.at_source()?;
         let after = self.keep_shown_topics(listing, &mut barrier).await?;
         let is_there = |name: &TopicPartition| is_still_shown(&after, &name.topic, listing[&*name.topic]);
@@ -157,7 +153,7 @@ impl Recorder<'_> {
         Ok(barrier)
     }
 
-    async fn decided_ends(&self, listing: &Listing<'_>) -> MirrorResult<Barrier> {
+    async fn decided_ends(&self, listing: &Listing<'_>) -> CopyResult<Barrier> {
         let (began, mut barrier) = (Instant::now(), self.first_ends(listing).await?);
         let (mut open, mut last_look) = (Vec::from_iter(barrier.ends.keys().cloned()), began);
         loop {
@@ -205,7 +201,7 @@ impl Recorder<'_> {
         listing: &Listing<'_>,
         barrier: &Barrier,
         reading: &mut Reading,
-    ) -> MirrorResult {
+    ) -> CopyResult {
         let (mut began, mut deleted) = (Instant::now(), BTreeSet::new());
         loop {
             match self.match_ledger(listing, &deleted, barrier, reading) {
@@ -233,7 +229,7 @@ impl Recorder<'_> {
             let topic = ledger.topics.get(*name);
             !deleted.contains(name)
                 && !ledger.skips_until_restored(name)
-                && topic.is_none_or(|it| it.end.is_none() && !may_be(listing[name], &it.manifest.id))
+                && topic.is_none_or(|it| !it.course.has_ended() && !may_be(listing[name], &it.manifest.id))
         };
         if listing.keys().any(is_lacking)
             && let Ok(later) = self.trust.confirm().await
@@ -250,14 +246,14 @@ impl Recorder<'_> {
         deleted: &BTreeSet<&str>,
         barrier: &Barrier,
         reading: &mut Reading,
-    ) -> MirrorResult<LedgerMatch> {
+    ) -> CopyResult<LedgerMatch> {
         let (ledger, mut outcome) = (&mut *self.ledger.borrow_mut(), LedgerMatch::Whole);
         for name in reading.topic_names() {
             let listed = listing.get(name).filter(|_| barrier.has_topic(name));
             if let Some(topic) = reading.topic_in(ledger, name)
                 && !listed.is_some_and(|it| may_be(it, &topic.manifest.id))
             {
-                if topic.end.is_none() {
+                if !topic.course.has_ended() {
                     refuse!("The cluster no longer shows {name}.");
                 }
                 outcome = LedgerMatch::AfterCheckpoint;
@@ -268,7 +264,7 @@ impl Recorder<'_> {
                 continue;
             }
             match ledger.topics.get(*name) {
-                Some(topic) if topic.end.is_some() => outcome = LedgerMatch::AfterCheckpoint,
+                Some(topic) if topic.course.has_ended() => outcome = LedgerMatch::AfterCheckpoint,
                 Some(topic) if may_be(listed, &topic.manifest.id) => {
                     if topic.cursors.len() < listed.partitions.len() || !barrier.has_topic(name) {
                         refuse!("{name} has changed while its end offsets were read.");

@@ -1,19 +1,27 @@
-//! Raises the time as of which the backup is complete, and with it the positions and the log starts.
+//! Raises the complete time, and with it the positions and the log starts.
+//!
+//! Each round of `complete` takes these steps. One that fails leaves the complete time as it was.
+//!
+//! 1. It reads the positions. A group that is new gets the log start for now, which is ahead of no output.
+//! 2. It reads the barrier. If a topic has begun only meanwhile, it takes both steps once more.
+//! 3. It waits until all partitions have passed the barrier.
+//! 4. It publishes the positions by putting them into the manifests, unless a generation was renewed since.
+//! 5. It raises the log starts, ends the first copies, and makes the reading's time the complete time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
 
-use super::ledger::{Ledger, Topic};
+use super::generation::Topic;
+use super::ledger::Ledger;
 use super::{READING_GROUPS, Recorder, SURVEYING};
-use crate::check::some_of;
-use crate::error::{At, refuse};
-use crate::positions::{
-    Age, Barrier, Group, Holdup, Positions, Reached, TopicIds, Wait, ages_at, hidden_groups,
-};
-use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::Metadata;
 use kavka_concepts::TopicPartition;
+use kavka_copying::positions::{
+    Age, Barrier, Group, Holdup, Positions, Reached, TopicIds, Wait, ages_at, hidden_groups,
+};
+use kavka_copying::sentences::some_of;
+use kavka_copying::{At, CopyError, CopyResult, refuse};
 use kavka_protocol::ErrorCode;
 
 /// A reading waits so long for partitions that are just being admitted.
@@ -41,7 +49,7 @@ pub(super) struct Reading {
     /// All groups that it has asked for. It says nothing about those that a later look finds.
     asked: BTreeSet<String>,
     /// A failure that may pass. The other groups get their positions, but the backup is not complete.
-    outage: Option<MirrorError>,
+    outage: Option<CopyError>,
 }
 
 #[derive(Default)]
@@ -87,9 +95,10 @@ impl Reading {
 
     /// A generation that ends keeps the positions that it has.
     fn lasting_topic_in<'a>(&self, ledger: &'a mut Ledger, name: &str) -> Option<&'a mut Topic> {
-        self.topic_in(ledger, name).filter(|it| it.end.is_none())
+        self.topic_in(ledger, name).filter(|it| !it.course.has_ended())
     }
 
+    /// Follows the source's log starts as far as a checkpoint has had the records, and ends the first copies.
     fn raise_starts(&self, ledger: &mut Ledger) {
         for (name, (_, starts)) in &self.topics {
             let Some(topic) = self.lasting_topic_in(ledger, name) else {
@@ -104,8 +113,7 @@ impl Reading {
             {
                 partition.start = cursor.stored_end.min(*start).max(partition.start);
             }
-            topic.manifest.first_bytes.get_or_insert(topic.manifest.bytes);
-            topic.may_be_slow = false;
+            topic.note_complete();
         }
     }
 
@@ -135,6 +143,7 @@ impl Reading {
 }
 
 impl Recorder<'_> {
+    /// Gives the survey a few seconds to begin the topics, and their partitions to be matched.
     async fn await_survey(&self) {
         let began = Instant::now();
         let is_starting = |ledger: &Ledger| {
@@ -194,7 +203,7 @@ impl Recorder<'_> {
         (judged, old)
     }
 
-    async fn look_for_hidden_topics(&self) -> MirrorResult {
+    async fn look_for_hidden_topics(&self) -> CopyResult {
         let selection = &self.settings.selection;
         let expected = self.ledger.borrow().expected_topics.clone();
         let mut names = BTreeSet::from_iter(selection.topic_patterns().exact_names());
@@ -210,7 +219,7 @@ impl Recorder<'_> {
     }
 
     /// Returns true if groups may be hidden now. That finding stays until a reading has seen all groups.
-    async fn look_for_hidden_groups(&self) -> MirrorResult<bool> {
+    async fn look_for_hidden_groups(&self) -> CopyResult<bool> {
         let notes = hidden_groups(&self.brief, &self.settings.selection)
             .await
             .at_source()?
@@ -223,7 +232,7 @@ impl Recorder<'_> {
         Ok(!notes.is_empty())
     }
 
-    pub(super) async fn complete(&self, memory: &mut CompletionMemory) -> MirrorResult {
+    pub(super) async fn complete(&self, memory: &mut CompletionMemory) -> CopyResult {
         self.await_survey().await;
         if memory.next_rights_check <= Some(Instant::now()) {
             self.look_for_hidden_topics().await?;
@@ -266,7 +275,7 @@ impl Recorder<'_> {
         published.raise_starts(ledger);
         let denied = match published.unread.is_empty() {
             true => Ok(()),
-            false => Err(MirrorError::Refused(format!(
+            false => Err(CopyError::Refused(format!(
                 "These groups may not be read, so their committed offsets are older or missing: {}. Allow \
                  Describe on them, or leave them out with --exclude-groups.",
                 some_of(published.unread.iter().cloned())
@@ -288,7 +297,7 @@ impl Recorder<'_> {
         Ok(())
     }
 
-    async fn read_with_barrier(&self) -> MirrorResult<(Reading, Barrier)> {
+    async fn read_with_barrier(&self) -> CopyResult<(Reading, Barrier)> {
         let agreement = self.trust.agreement();
         // The user may lose a permission during the reading, or get it back.
         let were_hidden = self.look_for_hidden_groups().await?;
@@ -304,7 +313,7 @@ impl Recorder<'_> {
     }
 
     /// Waits until the survey has read all configs in the present agreement.
-    async fn await_configs(&self) -> MirrorResult {
+    async fn await_configs(&self) -> CopyResult {
         loop {
             let agreement = self.trust.await_agreement().await;
             self.trust.check(agreement)?;
@@ -378,7 +387,7 @@ impl Recorder<'_> {
         Some(latest)
     }
 
-    async fn read_positions(&self) -> MirrorResult<Reading> {
+    async fn read_positions(&self) -> CopyResult<Reading> {
         let (mut reading, mut known, mut names) = (Reading::default(), BTreeSet::new(), TopicIds::new());
         (reading.at_ms, reading.renewals) = (self.now_ms(), self.ledger.borrow().renewals);
         for (name, topic) in &self.ledger.borrow().topics {
@@ -414,7 +423,7 @@ impl Recorder<'_> {
         let outage = read
             .errors()
             .find(|it| it.code() != ErrorCode::GroupAuthorizationFailed);
-        reading.outage = outage.map(MirrorError::Source);
+        reading.outage = outage.map(CopyError::Source);
         reading.unread = read.failed.into_keys().map(|it| it.id).collect();
         reading
             .asked
@@ -437,8 +446,8 @@ impl Recorder<'_> {
         ) else {
             return Some(Reached::default());
         };
-        let is_usable = topic.end.is_none()
-            && !topic.lacks_beginning
+        let is_usable = !topic.course.has_ended()
+            && !topic.course.lacks_beginning()
             && partition.has_caught_up
             && partition.end >= partition.needed_end;
         Some(Reached {

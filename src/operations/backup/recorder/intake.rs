@@ -1,4 +1,14 @@
 //! Makes the ledger the sink of the source's batches.
+//!
+//! `Following` fetches, and calls these methods for each partition:
+//!
+//! ```text
+//! open         tells where the copy ends, so that its last batch can be matched with the source's
+//! admit        lets it go on at an offset, and reports the records that the source has deleted before that
+//! take         appends fetched batches to the topic's draft, and notes whether it has caught up
+//! write        holds up the next fetch while too many drafts wait for their upload
+//! on_failure   asks for a survey, and ends the generation if the source has another history
+//! ```
 
 use std::rc::Rc;
 
@@ -7,17 +17,18 @@ use futures_util::future::LocalBoxFuture;
 use tokio::time::Instant;
 
 use super::Recorder;
-use super::ledger::Cause;
-use crate::backup::format::{Catalog, Manifest, Partition, Piece};
-use crate::backup::runs::Run;
-use crate::backup::walk::Walk;
-use crate::error::{refuse, stop};
-use crate::following::{Attempt, Copied, Failures, Follower, Goal, Member, News, Opened, Route, Sink};
-use crate::matching::{LastCopied, StoredLogs, Tail};
-use crate::reading::accepted_gap;
-use crate::reading::trust::Trust;
-use crate::{MirrorError, MirrorResult};
+use super::generation::Cause;
+use crate::format::{Catalog, Manifest, Partition, Piece};
+use crate::runs::Run;
+use crate::walk::Walk;
 use kavka_concepts::TopicPartition;
+use kavka_copying::following::{
+    Attempt, Copied, Failures, Follower, Goal, Member, News, Opened, Route, Sink,
+};
+use kavka_copying::matching::{LastCopied, StoredLogs, Tail};
+use kavka_copying::reading::accepted_gap;
+use kavka_copying::reading::trust::Trust;
+use kavka_copying::{CopyError, CopyResult, refuse, stop};
 
 /// A backup does not follow transactions. It asks the source whether they have ended.
 fn copied(partition: &Partition) -> Copied {
@@ -29,7 +40,8 @@ fn copied(partition: &Partition) -> Copied {
 }
 
 impl Recorder<'_> {
-    pub(super) async fn keep_routing(&self) -> MirrorError {
+    /// Tells `Following` where to fetch whenever a leader or a generation has changed.
+    pub(super) async fn keep_routing(&self) -> CopyError {
         let mut seen = None;
         loop {
             let version = self.ledger.borrow().version;
@@ -42,7 +54,7 @@ impl Recorder<'_> {
 
     /// The start of a generation never falls, so it ends if the source has earlier records. ListOffsets and
     /// Fetch must both say so, or a broker whose two answers differ would be copied anew for ever.
-    fn check_start(&self, member: &Member<Self>) -> MirrorResult {
+    fn check_start(&self, member: &Member<Self>) -> CopyResult {
         let (name, mut ledger) = (member.attempt.name(), self.ledger.borrow_mut());
         let topic = ledger.topic_of(&member.attempt)?;
         let manifest = &topic.manifest;
@@ -52,11 +64,12 @@ impl Recorder<'_> {
             follower.current_source_end().map(|_| follower.source_start())
         };
         let deleted = 0..manifest.partitions[name.partition as usize].start;
-        topic.lacks_beginning |=
-            member.starts_earlier && fetched_start(name.partition).is_some_and(|it| deleted.contains(&it));
+        if member.starts_earlier && fetched_start(name.partition).is_some_and(|it| deleted.contains(&it)) {
+            topic.course.on_earlier_records();
+        }
         // All partitions are matched first, because the same event may have cost one of them records.
         let mut indexes = 0..manifest.partitions.len() as i32;
-        if topic.lacks_beginning && indexes.all(|it| fetched_start(it).is_some()) {
+        if topic.course.lacks_beginning() && indexes.all(|it| fetched_start(it).is_some()) {
             let reason = format!("{} has records again that were deleted.", name.topic);
             ledger.end(&name.topic, Cause::Undeleted, reason.clone());
             refuse!("{reason}");
@@ -65,7 +78,7 @@ impl Recorder<'_> {
     }
 
     /// The manifest of the newest checkpoint, if that has this offset of the present generation.
-    async fn stored_manifest(&self, name: &TopicPartition, offset: i64) -> MirrorResult<Option<Manifest>> {
+    async fn stored_manifest(&self, name: &TopicPartition, offset: i64) -> CopyResult<Option<Manifest>> {
         let Some(newest) = self.newest.borrow().clone() else {
             return Ok(None);
         };
@@ -89,7 +102,7 @@ impl StoredLogs for Recorder<'_> {
         &'a self,
         name: &'a TopicPartition,
         offset: i64,
-    ) -> LocalBoxFuture<'a, MirrorResult<Bytes>> {
+    ) -> LocalBoxFuture<'a, CopyResult<Bytes>> {
         Box::pin(async move {
             let Some(manifest) = self.stored_manifest(name, offset).await? else {
                 self.ledger.borrow_mut().wants_checkpoint = true;
@@ -125,7 +138,7 @@ impl Sink for Recorder<'_> {
         &self.trust
     }
 
-    async fn open(&self, attempts: &[Attempt<u64>]) -> MirrorResult<Vec<MirrorResult<Opened<'_, Self>>>> {
+    async fn open(&self, attempts: &[Attempt<u64>]) -> CopyResult<Vec<CopyResult<Opened<'_, Self>>>> {
         let mut ledger = self.ledger.borrow_mut();
         let opened = attempts.iter().map(|attempt| {
             let (name, topic) = (attempt.name(), ledger.topic_of(attempt)?);
@@ -154,7 +167,7 @@ impl Sink for Recorder<'_> {
     async fn admit(
         &self,
         members: &[(Rc<Member<Self>>, i64)],
-    ) -> MirrorResult<Vec<MirrorResult<Option<Self::Load>>>> {
+    ) -> CopyResult<Vec<CopyResult<Option<Self::Load>>>> {
         let mut ledger = self.ledger.borrow_mut();
         let admitted = members.iter().map(|(member, offset)| {
             if let Some(loss) = ledger.admit(&member.attempt, *offset, self.now_ms())? {
@@ -172,7 +185,7 @@ impl Sink for Recorder<'_> {
         offset: i64,
         news: News,
         asked_ms: i64,
-    ) -> MirrorResult<(i64, Option<Self::Load>)> {
+    ) -> CopyResult<(i64, Option<Self::Load>)> {
         let (attempt, name) = (&member.attempt, member.attempt.name());
         let run = match &news {
             News::Batches(batches) => Run::of(batches, offset).or_else(|error| {
@@ -222,10 +235,10 @@ impl Sink for Recorder<'_> {
         Failures::new()
     }
 
-    async fn on_failure(&self, route: &Route<u64>, error: MirrorError) {
+    async fn on_failure(&self, route: &Route<u64>, error: CopyError) {
         let mut ledger = self.ledger.borrow_mut();
         self.needs_survey.set(true);
-        if let (MirrorError::Stop(reason), Ok(_)) = (error, ledger.topic_of(route)) {
+        if let (CopyError::Stop(reason), Ok(_)) = (error, ledger.topic_of(route)) {
             ledger.end(&route.name().topic, Cause::Diverged, reason);
         }
     }

@@ -1,18 +1,29 @@
-//! How far each partition is, and the records that wait for their upload. Pure.
+//! Which topics the backup has, how far each partition is, and the records that wait for their upload. Pure.
 //!
-//! A gap in a compacted log is judged as `mirror/history.rs` explains.
+//! A chosen topic moves through these fields. It can be in several at once, as when it is expected while
+//! the generation of an earlier topic with its name has yet to end.
+//!
+//! ```text
+//! field            it enters when                       it leaves when
+//! expected_topics  the source lists it                  its backup begins, or it is known to be deleted
+//! left_out         its configs cannot be read           they can, or it is deleted
+//! being_restored   a restore is still filling it        the restore ends, or it is deleted
+//! young_topics     it is found to be young              it is found old or deleted, or its first copy ends
+//! topics           its configs are read, or at a start  a checkpoint has taken its generation as `Gone`
+//! ```
+//!
+//! Each topic has one draft that grows. It becomes ready when it is as large as an object may be, when memory
+//! runs short, or for a checkpoint. Fetching waits while the ready drafts fill their share of the memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::backup::format::{Ending, Manifest, Partition, SourceIds, generation_folder};
-use crate::backup::runs::{Draft, Run};
-use crate::configs::Retention;
-use crate::error::refuse;
-use crate::following::Route;
-use crate::reading::{Place, id_of, may_be};
-use crate::{MirrorError, MirrorResult};
+use super::generation::{Cause, Topic};
+use crate::format::{Ending, Manifest, Partition, SourceIds};
+use crate::runs::{Draft, Run};
 use kavka_concepts::TopicPartition;
-use kavka_io::switches::{Rule, is_off};
+use kavka_copying::following::Route;
+use kavka_copying::reading::{id_of, may_be};
+use kavka_copying::{CopyError, CopyResult, refuse};
 
 /// The shares of the drafts' memory for those that still grow, and for those that wait for their upload. The
 /// rest is for the fetches that are under way when the ledger becomes full.
@@ -24,12 +35,11 @@ pub(super) struct Ledger {
     pub topics: BTreeMap<String, Topic>,
     /// The chosen topics whose configs cannot be read, and why.
     pub left_out: BTreeMap<String, String>,
+    /// The groups that the published reading could not read.
     pub unread_groups: BTreeSet<String>,
     /// True if the last reading had all groups.
     pub knows_groups: bool,
-    /// See `Lacks::young_topics`.
     pub young_topics: BTreeSet<String>,
-    /// See `Lacks::expected_topics`. Each stays until its backup begins or it is known to be deleted.
     pub expected_topics: SourceIds,
     pub being_restored: BTreeSet<String>,
     /// It rises when a partition gets another leader or generation.
@@ -39,9 +49,11 @@ pub(super) struct Ledger {
     pub complete_ms: Option<i64>,
     /// When the published positions were read, or those that wait to be the first.
     pub positions_ms: Option<i64>,
+    /// What keeps the complete time from rising.
     pub holdup: Option<String>,
     /// When records were last found to be deleted before they were fetched, and which.
     pub loss: Option<(i64, String)>,
+    /// Something waits for the next checkpoint, so that should come before the interval is over.
     pub wants_checkpoint: bool,
     /// The drafts that are ready, each with its generation's folder.
     pub ready: Vec<(String, Draft)>,
@@ -50,160 +62,6 @@ pub(super) struct Ledger {
     growing_bytes: usize,
     object_bytes: usize,
     draft_bytes: usize,
-}
-
-#[derive(Default)]
-pub(super) struct Topic {
-    pub generation: u64,
-    /// The writer has its pieces.
-    pub manifest: Manifest,
-    pub cursors: Vec<Cursor>,
-    /// Where the source has each partition, or why that is not known.
-    pub places: Vec<Result<Place, String>>,
-    /// A topic is fetched only once this process has read its configs.
-    pub retention: Option<Retention>,
-    /// True while the source does not let the user describe it.
-    pub is_hidden: bool,
-    /// The generation gets one more checkpoint.
-    pub end: Option<(Cause, String)>,
-    /// True until it is complete, if the copy before it was too slow. A third would do no better.
-    pub may_be_slow: bool,
-    /// True if the source has records before the start of one of its partitions.
-    pub lacks_beginning: bool,
-    draft: Draft,
-}
-
-/// Why a generation ends.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cause {
-    Gone,
-    Diverged,
-    Compacted,
-    TooSlow,
-    /// The source has records again that it had deleted, as after its disk was put back.
-    Undeleted,
-}
-
-/// What this process knows of a partition beyond its manifest.
-#[derive(Clone, Default)]
-pub(super) struct Cursor {
-    /// Its end in the last checkpoint. The log start must not pass records that no checkpoint has had.
-    pub stored_end: i64,
-    /// The source's end when this process first fetched it.
-    first_source_end: Option<i64>,
-    last_leader: Option<i32>,
-    /// No tombstone or marker that it still needs began to expire before this.
-    current_ms: Option<i64>,
-    /// True once it has caught up with a confirmed leader. Until then `current_ms` holds only for
-    /// `last_leader`, because each replica cleans by itself.
-    was_current: bool,
-}
-
-impl Topic {
-    /// `generation` is a random number.
-    pub fn new(name: &str, id: Option<String>, generation: u64, begun_ms: i64) -> Self {
-        let manifest = Manifest {
-            topic: name.to_owned(),
-            id,
-            folder: generation_folder(generation),
-            begun_ms,
-            ..Manifest::default()
-        };
-        Self {
-            generation,
-            manifest,
-            ..Self::default()
-        }
-    }
-
-    pub fn resumed(manifest: Manifest, complete_ms: Option<i64>) -> Self {
-        let current_ms = complete_ms.max(Some(manifest.begun_ms));
-        let cursor = |it: &Partition| {
-            let was_current = it.has_caught_up && manifest.first_bytes.is_some();
-            Cursor {
-                current_ms: current_ms.filter(|_| was_current),
-                was_current,
-                stored_end: it.end,
-                ..Cursor::default()
-            }
-        };
-        Self {
-            cursors: manifest.partitions.iter().map(cursor).collect(),
-            manifest,
-            ..Self::default()
-        }
-    }
-
-    /// Returns true if any partition has moved.
-    pub fn set_places(&mut self, places: Vec<Result<Place, String>>) -> bool {
-        let count = places.len().max(self.cursors.len());
-        self.manifest.partitions.resize(count, Partition::default());
-        self.cursors.resize(count, Cursor::default());
-        std::mem::replace(&mut self.places, places) != self.places
-    }
-
-    pub fn tombstones_ms(&self) -> Option<i64> {
-        self.retention?.tombstones_ms
-    }
-
-    /// Returns the first end that this process has seen.
-    pub fn note_source_end(&mut self, index: usize, end: i64) -> i64 {
-        let partition = &mut self.manifest.partitions[index];
-        partition.needed_end = partition.needed_end.min(end);
-        *self.cursors[index].first_source_end.get_or_insert(end)
-    }
-
-    /// Notes that the partition has all that its source had at some time, which may be unknown.
-    pub fn note_current(&mut self, index: usize, at_ms: Option<i64>) {
-        let partition = &mut self.manifest.partitions[index];
-        partition.has_caught_up |= partition.end >= partition.needed_end;
-        let cursor = &mut self.cursors[index];
-        cursor.current_ms = at_ms.or(cursor.current_ms);
-        cursor.was_current |= at_ms.is_some() && partition.has_caught_up;
-    }
-
-    /// Says why the generation cannot pass a gap.
-    fn judge_gap(&mut self, index: usize, now_ms: i64) -> Option<(Cause, String)> {
-        let retention_ms = self.tombstones_ms().filter(|_| !is_off(Rule::StopAtLateGap))?;
-        let name = &self.manifest.topic;
-        let cause = match self.cursors[index].current_ms {
-            Some(ms) if now_ms.saturating_sub(ms) < retention_ms / 2 => return None,
-            Some(_) if self.may_be_slow => {
-                self.manifest.warning = Some(format!(
-                    "The copy of {name} took more than half of its delete.retention.ms={retention_ms}, so deleted keys or aborted records may come back."
-                ));
-                return None;
-            }
-            Some(_) if self.manifest.first_bytes.is_none() => Cause::TooSlow,
-            _ => Cause::Compacted,
-        };
-        Some((
-            cause,
-            format!("Compaction may have dropped a tombstone or a marker of {name} that the backup needs."),
-        ))
-    }
-
-    /// The next generation of the same topic.
-    fn renewed(&self, cause: Cause, generation: u64, now_ms: i64) -> Self {
-        let old = &self.manifest;
-        let mut new = Self::new(&old.topic, old.id.clone(), generation, now_ms);
-        (new.manifest.replicas, new.manifest.configs, new.manifest.groups) =
-            (old.replicas, old.configs.clone(), old.groups.clone());
-        (new.retention, new.may_be_slow) = (self.retention, cause == Cause::TooSlow);
-        new.manifest.min_isr = old.min_isr;
-        new.cursors.resize(self.cursors.len(), Cursor::default());
-        new.set_places(self.places.clone());
-        if matches!(cause, Cause::Diverged | Cause::Undeleted) {
-            // Other records may now have the offsets that the groups had passed.
-            let positions = new
-                .manifest
-                .groups
-                .values_mut()
-                .flat_map(|it| it.positions.values_mut());
-            positions.for_each(|position| *position = Default::default());
-        }
-        new
-    }
 }
 
 impl Ledger {
@@ -260,8 +118,8 @@ impl Ledger {
     }
 
     /// Each has the folder of its generation.
-    pub fn routes(&self) -> impl Iterator<Item = (TopicPartition, &str, MirrorResult<Route<u64>>)> {
-        let topics = self.topics.iter().filter(|(_, topic)| topic.end.is_none());
+    pub fn routes(&self) -> impl Iterator<Item = (TopicPartition, &str, CopyResult<Route<u64>>)> {
+        let topics = self.topics.iter().filter(|(_, topic)| !topic.course.has_ended());
         topics.flat_map(|(name, topic)| {
             (0..).zip(topic.places.clone()).map(|(index, place)| {
                 let route = place.map(|source| Route {
@@ -273,25 +131,26 @@ impl Ledger {
                 (
                     TopicPartition::new(name.as_str(), index),
                     folder,
-                    route.map_err(MirrorError::Refused),
+                    route.map_err(CopyError::Refused),
                 )
             })
         })
     }
 
-    pub fn topic_of(&mut self, route: &Route<u64>) -> MirrorResult<&mut Topic> {
+    pub fn topic_of(&mut self, route: &Route<u64>) -> CopyResult<&mut Topic> {
         match self.topics.get_mut(&*route.name().topic) {
-            Some(topic) if topic.end.is_none() && topic.generation == route.copy => Ok(topic),
+            Some(topic) if !topic.course.has_ended() && topic.generation == route.copy => Ok(topic),
             _ => refuse!("This copy of {} has ended.", route.name().topic),
         }
     }
 
     /// Lets a partition go on at `offset`. Returns the loss if that lies beyond its end.
-    pub fn admit(&mut self, route: &Route<u64>, offset: i64, now_ms: i64) -> MirrorResult<Option<&str>> {
+    pub fn admit(&mut self, route: &Route<u64>, offset: i64, now_ms: i64) -> CopyResult<Option<&str>> {
         let (topic, name) = (self.topic_of(route)?, route.name());
         let index = name.partition as usize;
         let (cursor, partition) = (&mut topic.cursors[index], &mut topic.manifest.partitions[index]);
         let end = partition.end;
+        // The start is about to pass the records that it has, so a checkpoint must have them first.
         if offset > end && end > cursor.stored_end.max(partition.start) {
             self.wants_checkpoint = true;
             refuse!("The source has deleted offset {end}. The backup continues after the next checkpoint.");
@@ -305,12 +164,7 @@ impl Ledger {
                 ..Partition::default()
             };
         }
-        let has_other_leader = cursor.last_leader.replace(route.source.leader) != Some(route.source.leader);
-        if !partition.has_caught_up && partition.start == partition.end {
-            cursor.current_ms = Some(now_ms);
-        } else if !(partition.has_caught_up && cursor.was_current) && has_other_leader {
-            cursor.current_ms = None;
-        }
+        cursor.on_admitted(partition, route.source.leader, now_ms);
         if !is_loss {
             return Ok(None);
         }
@@ -320,7 +174,7 @@ impl Ledger {
     }
 
     /// The run must have been fetched at the partition's end.
-    pub fn append(&mut self, route: &Route<u64>, run: &Run, now_ms: i64) -> MirrorResult {
+    pub fn append(&mut self, route: &Route<u64>, run: &Run, now_ms: i64) -> CopyResult {
         let (index, object_bytes) = (route.name().partition as usize, self.object_bytes);
         let topic = self.topic_of(route)?;
         let offset = topic.manifest.partitions[index].end;
@@ -352,7 +206,7 @@ impl Ledger {
     }
 
     /// Makes the drafts ready that take more than so many bytes of memory.
-    pub fn close_drafts(&mut self, bytes: usize) {
+    fn close_drafts(&mut self, bytes: usize) {
         let topics = self
             .topics
             .values_mut()
@@ -371,12 +225,9 @@ impl Ledger {
     }
 
     pub fn end(&mut self, name: &str, cause: Cause, reason: String) {
-        if let Some(topic) = self
-            .topics
-            .get_mut(name)
-            .filter(|it| it.end.is_none() || cause == Cause::Gone)
+        if let Some(topic) = self.topics.get_mut(name)
+            && topic.course.on_end(cause, reason)
         {
-            topic.end = Some((cause, reason));
             (self.version, self.wants_checkpoint) = (self.version + 1, true);
         }
     }
@@ -388,31 +239,37 @@ impl Ledger {
             if let (Some(topic), Some(reason)) = (self.topics.get_mut(&ending.topic), &ending.divergence)
                 && topic.manifest.folder == ending.folder
             {
-                topic.end = Some((Cause::Diverged, reason.clone()));
+                topic.course.on_end(Cause::Diverged, reason.clone());
                 self.wants_checkpoint = true;
             }
         }
     }
 
-    /// Is called when the manifests were taken for a checkpoint.
-    pub fn note_checkpoint(&mut self, now_ms: i64, mut random: impl FnMut() -> u64) {
+    /// Returns the manifests for a checkpoint, and makes all drafts ready. The generations that have ended
+    /// are then dropped or renewed.
+    pub fn take_manifests(&mut self, now_ms: i64, mut random: impl FnMut() -> u64) -> Vec<Manifest> {
+        let manifests = Vec::from_iter(self.topics.values().map(|it| it.manifest.clone()));
+        self.wants_checkpoint = false;
+        self.close_drafts(0);
         self.topics
-            .retain(|_, topic| !matches!(topic.end, Some((Cause::Gone, _))));
+            .retain(|_, topic| !matches!(topic.course.end(), Some((Cause::Gone, _))));
         for topic in self.topics.values_mut() {
             for (cursor, partition) in topic.cursors.iter_mut().zip(&topic.manifest.partitions) {
                 cursor.stored_end = partition.end;
             }
-            if let Some((cause, _)) = topic.end {
+            if let Some((cause, _)) = topic.course.end() {
                 *topic = topic.renewed(cause, random(), now_ms);
                 (self.version, self.renewals) = (self.version + 1, self.renewals + 1);
             }
         }
+        manifests
     }
 }
 
 #[cfg(test)]
 mod ledger_test {
     use super::*;
+    use kavka_copying::reading::Place;
 
     /// This is a tenth of 1,000 topics that take 5 MB a second, with a tenth of the memory.
     #[test]

@@ -1,13 +1,17 @@
 //! Notes in the catalog what the cluster has lost, and forgets it when a restore has brought it back.
+//!
+//! Both kinds of notes lead a user to the last checkpoint that has the records. An ending is added when a
+//! topic is gone or has diverged. It is removed when that checkpoint expires, when it is restored into the
+//! cluster, or when a topic that was only no longer chosen is backed up again. A peak is added when a topic
+//! loses most of its offsets at once, and lasts as long as its checkpoint and its generation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Recorder;
-use super::ledger::{Cause, Topic};
-use crate::MirrorResult;
-use crate::backup::format::{Catalog, Checkpoint, Ending, Manifest, Peak};
-use crate::error::At;
+use super::generation::{Cause, Topic};
+use crate::format::{Catalog, Checkpoint, Ending, Manifest, Peak};
 use kavka_cluster_client::mirror_state::{RestorePhase, State};
+use kavka_copying::{At, CopyResult};
 use kavka_shell::units::counted;
 
 #[derive(Default)]
@@ -16,15 +20,6 @@ pub(super) struct Losses {
     pub offset_counts: BTreeMap<String, i64>,
     /// The folders of the generations of which it is known whether they undo an ending.
     examined: BTreeSet<String>,
-}
-
-/// How much the cluster has lost since the backup was last complete.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Extent {
-    NotEverything,
-    /// Its only topic was deleted, or each topic has lost records. That happens to living clusters too.
-    MaybeEverything,
-    Everything,
 }
 
 impl Losses {
@@ -56,12 +51,9 @@ impl Losses {
         }
     }
 
-    /// Removes each ending whose records the topic's present generation has too.
-    pub async fn forget_undone(
-        &mut self,
-        recorder: &Recorder<'_>,
-        endings: &mut Vec<Ending>,
-    ) -> MirrorResult {
+    /// Removes each ending whose records the topic's present generation has too. A generation is examined
+    /// once, after its first copy.
+    pub async fn forget_undone(&mut self, recorder: &Recorder<'_>, endings: &mut Vec<Ending>) -> CopyResult {
         let (mut folders, mut new_ids) = (BTreeSet::new(), BTreeMap::new());
         for ending in endings.iter() {
             if let Some(Topic { manifest, .. }) = recorder.ledger.borrow().topics.get(&ending.topic)
@@ -111,8 +103,8 @@ impl Recorder<'_> {
                     .get(&it.topic)
                     .is_none_or(|topic| topic.manifest.folder != it.folder)
         });
-        for Topic { manifest, end, .. } in ledger.topics.values() {
-            match end {
+        for Topic { manifest, course, .. } in ledger.topics.values() {
+            match course.end() {
                 Some((cause @ (Cause::Gone | Cause::Diverged), reason)) => {
                     let ending = Ending {
                         topic: manifest.topic.clone(),
@@ -128,7 +120,7 @@ impl Recorder<'_> {
                             .id
                             .clone()
                             .filter(|_| !self.settings.selection.has_topic(&manifest.topic)),
-                        divergence: (*cause == Cause::Diverged).then(|| reason.clone()),
+                        divergence: (cause == Cause::Diverged).then(|| reason.to_owned()),
                         is_last_copy: false,
                     };
                     lines.push(ending.advice());
@@ -139,61 +131,5 @@ impl Recorder<'_> {
             }
         }
         lines
-    }
-
-    /// `catalog` has the topics of the last checkpoint. Clients may have filled an empty cluster with new
-    /// topics already, so only one that had records before shows that the cluster has survived.
-    pub(super) fn extent_of_loss(&self, catalog: &Catalog) -> Extent {
-        let (ledger, mut deleted, mut diverged) = (self.ledger.borrow(), 0, 0);
-        let recent = catalog
-            .endings
-            .iter()
-            .filter(|it| Some(it.at_ms) > ledger.complete_ms);
-        let recent = BTreeSet::from_iter(recent.map(|it| &it.topic));
-        for (name, Topic { manifest, end, .. }) in &ledger.topics {
-            let is_old = catalog.topics.get(name).is_some_and(|entry| {
-                manifest.first_bytes.is_some() || entry.previous.is_some() || ledger.complete_ms.is_none()
-            });
-            match end {
-                _ if manifest.offset_count() == 0 || !self.settings.selection.has_topic(name) => {}
-                Some((Cause::Gone, _)) => deleted += 1,
-                Some((Cause::Diverged, _)) => diverged += 1,
-                _ if is_old && !recent.contains(name) => return Extent::NotEverything,
-                _ => {}
-            }
-        }
-        match (deleted, diverged) {
-            (0, 0) => Extent::NotEverything,
-            (1.., _) if recent.len() > 1 => Extent::Everything,
-            _ => Extent::MaybeEverything,
-        }
-    }
-
-    /// Marks the endings since `complete_ms` if the cluster has vanished. Returns true if its disks may be
-    /// gone too, because it has no report of this backup from before that time.
-    pub(super) async fn mark_last_copies(
-        &self,
-        endings: &mut [Ending],
-        offset_counts: &BTreeMap<String, i64>,
-        extent: Extent,
-        complete_ms: Option<i64>,
-    ) -> bool {
-        let has_kept_report = async {
-            let state = State::read(&self.brief).await.at_source()?;
-            Ok(state
-                .backups
-                .get(&self.backup.url)
-                .is_some_and(|it| Some(it.first_ms) <= complete_ms))
-        };
-        let has_new_disks = extent != Extent::NotEverything
-            && self.unless_stopping(Box::pin(has_kept_report)).await != Ok(true);
-        let has_vanished = has_new_disks || extent == Extent::Everything;
-        for ending in endings {
-            // A topic that was empty may never be restored, and would then stop expiry for ever.
-            let had_records = offset_counts.get(&ending.folder) != Some(&0);
-            ending.is_last_copy |= has_vanished && had_records && Some(ending.at_ms) > complete_ms;
-            ending.is_last_copy &= !self.settings.forces_expiry;
-        }
-        has_new_disks
     }
 }

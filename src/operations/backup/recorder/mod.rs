@@ -1,20 +1,39 @@
-//! The *recorder* is the process of `kavka backup run`. It is a set of jobs that run side by side.
+//! The *recorder* is the process of `kavka backup run`. It is a set of jobs that take turns on one thread.
 //!
 //! ```text
 //! topics       follows the cluster's topics, leaders and configs
-//! intake       puts what `following/` has fetched into the ledger
+//! intake       puts the batches that are fetched into the ledger
 //! completion   reads the positions, and publishes them when all that was written before is fetched
 //! barriers     reads the log ends for which the positions wait
 //! writing      uploads objects and checkpoints, and is the only job that adds to the store
 //! losses       notes what the cluster has lost, and what a restore has brought back
-//! survival     keeps an emptied cluster's ACLs and schemas away from the old one's records
+//! survival     finds that the cluster was emptied, and keeps the old one's records, ACLs and schemas
 //! verdict      says what the backup lacks
 //! report       tells the cluster and Prometheus how old the backup is
-//! ledger       what all those share: how far each partition is, and the records that wait (pure)
+//! ledger       what all those share: which topics there are, and the records that wait (pure)
+//! generation   the states of one topic in the ledger (pure)
 //! ```
+//!
+//! This file starts the jobs. It also has the small ones, which find the registry and let checkpoints expire.
+//!
+//! - A checkpoint refers to the ACLs, the schemas and a catalog. The catalog has a manifest for each topic,
+//!   which describes one generation: a copy of the topic from its log starts on.
+//! - A *single backup* is one with `--once`. A topic is chosen if the flags select it.
+//! - The *ledger* has the manifests as they are now. A *draft* has fetched records that are not uploaded yet.
+//! - The *survey* is the job that looks at the cluster's topics.
+//! - A position is a group's committed offset. A reading has all positions at one time, and its barrier has
+//!   the log ends just after that. Once all partitions have passed the barrier, the time of the reading
+//!   becomes the *complete time*. A generation's first copy lasts until that first happens with it, which
+//!   sets `first_bytes` in its manifest.
+//! - A *young topic* had no records when the stored positions were read, so they cannot be ahead of it.
+//! - An *ending* is the catalog's note of a generation whose records the cluster has lost. It marks a
+//!   *last copy* if the cluster has lost all the others too.
+//! - An agreement is a time in which the brokers are known to form one cluster. Configs, ACLs and positions
+//!   that were read outside one may come from a broker that is cut off.
 
 mod barriers;
 mod completion;
+mod generation;
 mod intake;
 mod ledger;
 mod losses;
@@ -35,18 +54,18 @@ use tokio::time::{Instant, sleep};
 use super::Backup;
 use super::format::{self, Checkpoint, LABEL_KEY, Label};
 use super::keeping::Keeping;
-use crate::completeness::OnLoss;
-use crate::error::{At, refuse};
-use crate::following::Following;
-use crate::jobs::Jobs;
-use crate::reading::may_be;
-use crate::reading::trust::{Agreement, Trust};
-use crate::reading::witnesses::confirmed_cluster_id;
-use crate::schemas::finding::{SEARCH_SECONDS, Search};
-use crate::{MirrorError, MirrorResult, Patterns, Selection};
 use kavka_buckets::StoreError;
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::mirror_state::{RestorePhase, State};
+use kavka_copying::completeness::OnLoss;
+use kavka_copying::following::Following;
+use kavka_copying::jobs::Jobs;
+use kavka_copying::reading::may_be;
+use kavka_copying::reading::trust::{Agreement, Trust};
+use kavka_copying::reading::witnesses::confirmed_cluster_id;
+use kavka_copying::schemas::finding::{SEARCH_SECONDS, Search};
+use kavka_copying::selection::{Patterns, Selection};
+use kavka_copying::{At, CopyError, CopyResult, refuse};
 use kavka_protocol::ErrorCode;
 use kavka_registry::client::RegistryClient;
 use ledger::Ledger;
@@ -86,6 +105,15 @@ pub struct Recording {
     pub draft_bytes: usize,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lifecycle {
+    Running,
+    /// It was asked to stop, and ends after one more checkpoint.
+    Stopping,
+    /// Another cluster answers at the source's address. It fails after one more checkpoint.
+    SourceReplaced,
+}
+
 struct Recorder<'a> {
     backup: &'a Backup,
     settings: &'a Recording,
@@ -93,7 +121,7 @@ struct Recorder<'a> {
     brief: Cluster,
     cluster_id: String,
     /// It is an error if the cluster has a registry that cannot be used.
-    registry: RefCell<MirrorResult<Option<RegistryClient>>>,
+    registry: RefCell<CopyResult<Option<RegistryClient>>>,
     trust: Trust<'a>,
     /// The agreement in which all configs were last read. It is `None` while they are due again.
     configs_agreement: Cell<Option<Agreement>>,
@@ -109,11 +137,10 @@ struct Recorder<'a> {
     oldest: Cell<u64>,
     uploaded_bytes: Cell<u64>,
     needs_survey: Cell<bool>,
-    is_stopping: Cell<bool>,
-    /// True if another cluster answers at the source's address.
-    is_source_replaced: Cell<bool>,
-    /// True once this process has made the ledger complete.
+    lifecycle: Cell<Lifecycle>,
+    /// True once this process has raised the complete time.
     has_completed: Cell<bool>,
+    /// The patience of a single backup counts from here. A wait that is not its fault moves this forward.
     last_progress: Cell<Instant>,
     /// The finding that groups may be hidden, if that is so.
     hidden_groups: RefCell<Vec<String>>,
@@ -129,7 +156,7 @@ impl Backup {
         &'a self,
         settings: &'a Recording,
         stop: LocalBoxFuture<'a, ()>,
-    ) -> LocalBoxFuture<'a, MirrorResult> {
+    ) -> LocalBoxFuture<'a, CopyResult> {
         Box::pin(async move {
             let source = &settings.source;
             let brief = source.with_timeouts(self.seconds(10), source.settings().request_timeout);
@@ -152,8 +179,7 @@ impl Backup {
                 oldest: Cell::new(1),
                 uploaded_bytes: Cell::new(0),
                 needs_survey: Cell::new(true),
-                is_stopping: Cell::new(false),
-                is_source_replaced: Cell::new(false),
+                lifecycle: Cell::new(Lifecycle::Running),
                 has_completed: Cell::new(false),
                 last_progress: Cell::new(Instant::now()),
                 hidden_groups: RefCell::default(),
@@ -163,7 +189,9 @@ impl Backup {
             };
             let stopped = async {
                 stop.await;
-                recorder.is_stopping.set(true);
+                if !recorder.is_stopping() {
+                    recorder.lifecycle.set(Lifecycle::Stopping);
+                }
                 // A slow link may need long for the last drafts, so it waits while uploads finish.
                 let mut seen = None;
                 while seen.replace(recorder.uploaded_bytes.get()) != seen {
@@ -182,7 +210,7 @@ impl Backup {
 }
 
 impl Recorder<'_> {
-    async fn run(&self) -> MirrorResult {
+    async fn run(&self) -> CopyResult {
         self.check_label().await?;
         // The records of a cluster in trouble are worth copying even without its schemas.
         if let Err(outage) = self.find_registry().await {
@@ -227,24 +255,24 @@ impl Recorder<'_> {
     }
 
     /// It fails only in an outage, which changes nothing of what is known.
-    async fn find_registry(&self) -> MirrorResult {
+    async fn find_registry(&self) -> CopyResult {
         if self.settings.registry.is_some() || self.settings.selection.excludes_schemas() {
             return Ok(());
         }
         let search = Search {
             cluster: &self.brief,
-            side: MirrorError::Source,
+            side: CopyError::Source,
             setting: "--schema-registry",
             second: self.backup.second,
         };
         match Box::pin(search.run()).await {
-            Err(error @ MirrorError::Source(_)) => return Err(error),
+            Err(error @ CopyError::Source(_)) => return Err(error),
             found => *self.registry.borrow_mut() = found.map(|it| it.map(|it| it.client)),
         }
         Ok(())
     }
 
-    async fn keep_finding_registry(&self) -> MirrorError {
+    async fn keep_finding_registry(&self) -> CopyError {
         loop {
             sleep(self.backup.seconds(SEARCH_SECONDS)).await;
             let _ = self.find_registry().await;
@@ -256,7 +284,7 @@ impl Recorder<'_> {
     }
 
     /// It tries once, and like the other jobs it never ends.
-    async fn tell_of_groups(&self) -> MirrorError {
+    async fn tell_of_groups(&self) -> CopyError {
         let groups = self.brief.list_groups().await.unwrap_or_default();
         let ids = groups.iter().map(|it| it.group_id.as_str());
         let (chosen, others): (Vec<_>, Vec<_>) = ids.partition(|id| self.settings.selection.has_group(id));
@@ -265,11 +293,11 @@ impl Recorder<'_> {
     }
 
     /// Fails unless the store takes writes, can fence a second process, and has no other cluster's backup.
-    async fn check_label(&self) -> MirrorResult {
+    async fn check_label(&self) -> CopyResult {
         let (backup, cluster_id) = (self.backup, self.cluster_id.clone());
         let label = format::wrap(&Label { cluster_id })?.into();
         let found = match backup.read_wrapped::<Label>(LABEL_KEY).await {
-            Err(MirrorError::Store(StoreError::Missing(_))) => {
+            Err(CopyError::Store(StoreError::Missing(_))) => {
                 backup.create_new(LABEL_KEY, &label).await?;
                 backup.read_wrapped(LABEL_KEY).await?
             }
@@ -292,7 +320,7 @@ impl Recorder<'_> {
     }
 
     /// A restore of the oldest time that is kept needs the checkpoint before that time.
-    async fn choose_oldest(&self) -> MirrorResult {
+    async fn choose_oldest(&self) -> CopyResult {
         let Some(mut newest) = self.newest.borrow().clone() else {
             return Ok(());
         };
@@ -319,7 +347,7 @@ impl Recorder<'_> {
     }
 
     /// The time and a topic of the oldest unfinished restore into the source, if the user may see that.
-    async fn oldest_restore(&self) -> MirrorResult<Option<(i64, String)>> {
+    async fn oldest_restore(&self) -> CopyResult<Option<(i64, String)>> {
         let mut restores = match State::read(&self.brief).await {
             Err(error) if error.code() == ErrorCode::TopicAuthorizationFailed => return Ok(None),
             state => state.at_source()?.restores,
@@ -332,7 +360,7 @@ impl Recorder<'_> {
     }
 
     /// It lists the whole store, so it does its work only thirty times within `keep`.
-    async fn expire(&self, last: &mut Option<Instant>) -> MirrorResult {
+    async fn expire(&self, last: &mut Option<Instant>) -> CopyResult {
         if self
             .settings
             .keep
@@ -354,6 +382,10 @@ impl Recorder<'_> {
         Ok(())
     }
 
+    fn is_stopping(&self) -> bool {
+        self.lifecycle.get() != Lifecycle::Running
+    }
+
     fn now_ms(&self) -> i64 {
         self.backup.clock.now_ms()
     }
@@ -364,16 +396,16 @@ impl Recorder<'_> {
     }
 
     /// The last checkpoint must not wait long for a cluster that is lost.
-    async fn unless_stopping<T>(&self, read: LocalBoxFuture<'_, MirrorResult<T>>) -> MirrorResult<T> {
+    async fn unless_stopping<T>(&self, read: LocalBoxFuture<'_, CopyResult<T>>) -> CopyResult<T> {
         let stopped = async {
-            while !self.is_stopping.get() {
+            while !self.is_stopping() {
                 self.pause().await;
             }
             sleep(self.backup.seconds(3)).await;
         };
         tokio::select! {
             biased;
-            () = stopped => Err(MirrorError::Refused(verdict::STOPPED.to_owned())),
+            () = stopped => Err(CopyError::Refused(verdict::STOPPED.to_owned())),
             result = read => result,
         }
     }

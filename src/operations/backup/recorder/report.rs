@@ -6,13 +6,12 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Recorder;
-use crate::clusters::cluster_id;
-use crate::error::{At, refuse};
-use crate::store::Store;
-use crate::{MirrorError, MirrorResult, metrics};
 use kavka_cluster_client::admin::copies::CopySupport;
 use kavka_cluster_client::mirror_state::{BackupReport, Change, Loss, STATE_TOPIC, State};
 use kavka_cluster_client::{Cluster, ClusterResult, Route, topic_name};
+use kavka_copying::reading::cluster_id;
+use kavka_copying::store::Store;
+use kavka_copying::{At, CopyError, CopyResult, metrics, refuse};
 use kavka_io::clock::SystemClock;
 use kavka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kavka_protocol::messages::{DescribeClusterRequest, MetadataRequest};
@@ -23,13 +22,14 @@ use kavka_shell::{Call, ToolError, ToolResult};
 pub(super) struct Reporter {
     /// It is dropped with a report that fails, because the state's topic or the user's rights may be gone.
     store: Cell<Option<Store>>,
-    /// It is missing until the process knows what the backup has.
+    /// Since when the cluster has had reports of this backup. It is missing until the process knows what
+    /// the backup has.
     first_ms: Cell<Option<i64>>,
     is_failing: Cell<bool>,
 }
 
 impl Recorder<'_> {
-    pub(super) async fn serve_metrics(&self) -> MirrorError {
+    pub(super) async fn serve_metrics(&self) -> CopyError {
         let address = self.settings.metrics_listener.as_deref();
         metrics::serve_page("--metrics-listener", address, &|| self.page()).await
     }
@@ -69,7 +69,7 @@ impl Recorder<'_> {
         }
     }
 
-    pub(super) async fn keep_reporting(&self) -> MirrorError {
+    pub(super) async fn keep_reporting(&self) -> CopyError {
         self.reporter.first_ms.set(Some(self.now_ms()));
         loop {
             let (report, began) = (self.report(), Instant::now());
@@ -83,14 +83,14 @@ impl Recorder<'_> {
         }
     }
 
-    pub(super) async fn report_end(&self, result: &MirrorResult) {
+    pub(super) async fn report_end(&self, result: &CopyResult) {
         let mut report = self.report();
         if let Err(error) = result {
             report
                 .failures
                 .insert("its last run".to_owned(), error.to_string());
         }
-        let seconds = if self.is_stopping.get() { 3 } else { 10 };
+        let seconds = if self.is_stopping() { 3 } else { 10 };
         self.send_within(seconds, report).await;
     }
 
@@ -109,7 +109,7 @@ impl Recorder<'_> {
         }
     }
 
-    async fn send(&self, report: &BackupReport) -> MirrorResult {
+    async fn send(&self, report: &BackupReport) -> CopyResult {
         let (cluster, url) = (&self.brief, &self.backup.url);
         if cluster_id(cluster).await.at_source()? != self.cluster_id {
             refuse!("Another cluster answers.");
@@ -152,7 +152,7 @@ impl Recorder<'_> {
 }
 
 /// It only asks, so that a cluster which takes no report gets no topic for it either.
-async fn check_takes_reports(cluster: &Cluster) -> MirrorResult {
+async fn check_takes_reports(cluster: &Cluster) -> CopyResult {
     let brokers = cluster.nodes().await.at_source()?;
     for answer in join_all(brokers.iter().map(|it| cluster.copy_support(it.id))).await {
         if answer.at_source()? != CopySupport::Present {
@@ -186,9 +186,9 @@ async fn may_report(cluster: &Cluster) -> ClusterResult<bool> {
 }
 
 /// A `Store` calls its cluster the destination, which here would mislead.
-fn text_of(error: MirrorError) -> String {
+fn text_of(error: CopyError) -> String {
     match error {
-        MirrorError::Destination(error) => error.to_string(),
+        CopyError::Destination(error) => error.to_string(),
         error => error.to_string(),
     }
 }

@@ -1,26 +1,30 @@
-//! Keeps the ledger in step with the cluster's topics, their leaders and their configs.
+//! The survey, which keeps the ledger in step with the cluster's topics, their leaders and their configs.
+//!
+//! It runs every ten seconds, and when another job asks for it. It stops the backup if another cluster
+//! answers. Otherwise it follows the leaders, ends the generations of topics that are gone or have grown too
+//! much, notes the new topics, and reads configs, with which a topic's backup begins. It reads those of the
+//! topics that lack them, and those of all in a full pass: after 25 seconds or more, and in a new agreement.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
 
-use super::ledger::{Cause, Topic};
-use super::{CHOOSING, Recorder};
-use crate::backup::format::SourceIds;
-use crate::clusters::{cluster_id, read_upstream};
-use crate::configs::{self, COPIED_KEYS, Retention, TOPICS_AT_ONCE, TopicConfigs, Values};
-use crate::error::{At, refuse};
-use crate::fitness::MIN_ISR;
-use crate::reading::vanished::Vanished;
-use crate::reading::witnesses::look_for_new_brokers;
-use crate::reading::{Place, about, id_of, may_be};
-use crate::settings::is_reserved;
-use crate::{MirrorError, MirrorResult, retention};
+use super::generation::{Cause, Topic};
+use super::{CHOOSING, Lifecycle, Recorder};
+use crate::format::SourceIds;
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::{RestorePhase, State};
 use kavka_concepts::copy_append::MARK_KEY;
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_config::describe::ConfigSource;
+use kavka_copying::configs::{self, COPIED_KEYS, Retention, TOPICS_AT_ONCE, TopicConfigs, Values};
+use kavka_copying::durability::MIN_ISR;
+use kavka_copying::reading::vanished::Vanished;
+use kavka_copying::reading::witnesses::look_for_new_brokers;
+use kavka_copying::reading::{Place, about, cluster_id, id_of, may_be};
+use kavka_copying::selection::is_reserved;
+use kavka_copying::upstream::read_upstream;
+use kavka_copying::{At, CopyError, CopyResult, refuse, retention};
 use kavka_protocol::ErrorCode;
 
 /// A compacted topic is copied anew when its generation has grown by this factor since it was first complete.
@@ -28,7 +32,9 @@ const GROWTH_MAX: u64 = 3;
 
 #[derive(Default)]
 pub(super) struct SurveyMemory {
+    /// What mirrors and restores have stored in the source, as it was last read.
     state: State,
+    /// It is `None` if the last survey has failed, so that the next one is due at once.
     last_survey: Option<Instant>,
     /// When all configs were last read.
     last_full_pass: Option<Instant>,
@@ -46,7 +52,7 @@ impl Recorder<'_> {
         topics.filter(|(name, _)| self.settings.selection.has_topic(name))
     }
 
-    pub(super) async fn survey(&self, memory: &mut SurveyMemory) -> MirrorResult {
+    pub(super) async fn survey(&self, memory: &mut SurveyMemory) -> CopyResult {
         let is_older = |time: Option<Instant>, seconds| {
             time.is_none_or(|it| it.elapsed() > self.backup.seconds(seconds))
         };
@@ -67,8 +73,7 @@ impl Recorder<'_> {
         }
         let metadata = answer?;
         if cluster_id(&self.brief).await.at_source()? != self.cluster_id {
-            self.is_source_replaced.set(true);
-            self.is_stopping.set(true);
+            self.lifecycle.set(Lifecycle::SourceReplaced);
             return Ok(());
         }
         self.follow_leaders(&metadata);
@@ -79,7 +84,7 @@ impl Recorder<'_> {
             self.tell_of_choice(&names, &metadata);
         }
         let is_empty = names.is_empty() && !self.settings.selection.begins_with_all();
-        let error = is_empty.then(|| MirrorError::Refused("--topics matches nothing.".to_owned()));
+        let error = is_empty.then(|| CopyError::Refused("--topics matches nothing.".to_owned()));
         self.jobs.note(CHOOSING, error.map_or(Ok(()), Err));
         self.expect_topics(&metadata);
         let mut vanished = self.ledger.borrow().expected_topics.clone();
@@ -92,7 +97,7 @@ impl Recorder<'_> {
             let ledger = self.ledger.borrow();
             names.retain(|name| {
                 ledger.left_out.contains_key(*name)
-                    || ledger.topics.get(*name).is_none_or(|it| it.retention.is_none())
+                    || ledger.topics.get(*name).is_none_or(|it| !it.course.has_configs())
             });
         }
         let mut has_read_all = is_full;
@@ -127,7 +132,7 @@ impl Recorder<'_> {
     }
 
     /// Takes the expected topics that every broker knows to be deleted out of `vanished` and of the ledger.
-    pub(super) async fn forget_deleted(&self, vanished: &mut SourceIds) -> MirrorResult {
+    pub(super) async fn forget_deleted(&self, vanished: &mut SourceIds) -> CopyResult {
         if vanished.is_empty() {
             return Ok(());
         }
@@ -160,7 +165,7 @@ impl Recorder<'_> {
             let Some(topic) = ledger
                 .topics
                 .get_mut(name)
-                .filter(|it| it.retention.is_some() && may_be(found, &it.manifest.id))
+                .filter(|it| it.course.has_configs() && may_be(found, &it.manifest.id))
             else {
                 continue;
             };
@@ -186,7 +191,8 @@ impl Recorder<'_> {
         }
     }
 
-    async fn end_generations(&self, metadata: &Metadata) -> MirrorResult {
+    /// A topic that `metadata` lacks counts as deleted only if each broker says so when asked by name.
+    async fn end_generations(&self, metadata: &Metadata) -> CopyResult {
         let is_there = |view: &Metadata, name: &str| {
             let ledger = self.ledger.borrow();
             let both = view.topic(name).ok().zip(ledger.topics.get(name));
@@ -201,7 +207,7 @@ impl Recorder<'_> {
             .borrow()
             .topics
             .iter()
-            .filter(|(_, it)| it.end.is_none())
+            .filter(|(_, it)| !it.course.has_ended())
         {
             let first_bytes = topic
                 .manifest
@@ -258,7 +264,7 @@ impl Recorder<'_> {
         names: &[&str],
         before: &Metadata,
         state: &mut State,
-    ) -> MirrorResult<MirrorResult> {
+    ) -> CopyResult<CopyResult> {
         let agreement = self.trust.agreement();
         let resources = Vec::from_iter(names.iter().copied().map(ConfigResource::topic));
         let described = self.brief.describe_configs(&resources, None).await.at_source()?;
@@ -305,11 +311,13 @@ impl Recorder<'_> {
         Ok(result)
     }
 
+    /// Begins or updates the topic, unless a restore is filling it or its configs could not be read.
+    /// `is_trusted` says that they were read within one agreement.
     fn apply_configs(
         &self,
         name: String,
         found: &kavka_cluster_client::Topic,
-        mut values: MirrorResult<Values>,
+        mut values: CopyResult<Values>,
         min_isr: Option<i64>,
         state: &State,
         is_trusted: bool,
@@ -343,17 +351,20 @@ impl Recorder<'_> {
                 let topic = ledger.topics.entry(name).or_insert_with_key(|name| {
                     Topic::new(name, id_of(found), fastrand::u64(..), self.now_ms())
                 });
-                if topic.end.is_none() && may_be(found, &topic.manifest.id) {
+                if !topic.course.has_ended() && may_be(found, &topic.manifest.id) {
                     ledger.expected_topics.remove(&topic.manifest.topic);
                     // Until it has caught up, its gaps may be from the time of the former configs.
-                    let former = topic.retention.unwrap_or(Retention::of(&topic.manifest.configs));
+                    let former = topic
+                        .course
+                        .retention()
+                        .unwrap_or(Retention::of(&topic.manifest.configs));
                     if !is_trusted || (!self.has_completed.get() && topic.manifest.first_bytes.is_some()) {
                         configs.retention.allow_for(&former);
                     }
                     configs
                         .values
                         .insert(MARK_KEY.to_owned(), configs.max_message_bytes);
-                    topic.retention = Some(configs.retention);
+                    topic.course.on_configs(configs.retention);
                     // Configs that may be old are better than none, but they replace no others.
                     if is_trusted || topic.manifest.configs.is_empty() {
                         (topic.manifest.configs, topic.manifest.min_isr) = (configs.values, min_isr);

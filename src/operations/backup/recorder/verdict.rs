@@ -1,15 +1,17 @@
 //! Says what a running backup lacks, and whether a single one has succeeded.
+//!
+//! It turns the ledger and the failures of the jobs into the `Lacks` of a catalog, which a restore reads.
+//! The user hears of them on stderr and in `kavka status`, and by the exit code of a single backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{CHOOSING, READING_GROUPS, Recorder};
-use crate::backup::findings::Wanted;
-use crate::backup::format::{Catalog, Checkpoint, Lacks};
-use crate::check::some_of;
-use crate::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate};
-use crate::error::refuse;
-use crate::{MirrorError, MirrorResult};
+use crate::findings::{Wanted, judge_checkpoint};
+use crate::format::{Catalog, Checkpoint, Lacks};
 use kavka_cluster_client::mirror_state::KEEPING_THE_COPY_COMPLETE;
+use kavka_copying::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate};
+use kavka_copying::sentences::some_of;
+use kavka_copying::{CopyError, CopyResult, refuse};
 
 pub(super) const READING_ACLS: &str = "reading the ACLs";
 pub(super) const READING_SCHEMAS: &str = "reading the schemas";
@@ -42,7 +44,7 @@ impl Recorder<'_> {
         let hidden = ledger.topics.iter().filter(|(_, it)| it.is_hidden);
         let mut names = BTreeSet::from_iter(hidden.map(|(name, _)| name.clone()));
         for (name, follower) in self.following.followers().iter() {
-            if follower.obstacle().is_some_and(MirrorError::is_denial) {
+            if follower.obstacle().is_some_and(CopyError::is_denial) {
                 names.insert(name.topic.to_string());
             }
         }
@@ -97,7 +99,7 @@ impl Recorder<'_> {
         // A topic of an earlier run is not fetched either until its configs are read.
         lacks
             .topics
-            .retain(|name, _| ledger.topics.get(name).is_none_or(|it| it.retention.is_none()));
+            .retain(|name, _| ledger.topics.get(name).is_none_or(|it| !it.course.has_configs()));
         lacks.topics.extend(self.unseen_topics());
         for name in self.denied_topics() {
             let reason = "The backup's user may not read it, so any newer records are missing.";
@@ -112,7 +114,7 @@ impl Recorder<'_> {
         lacks.newer_schemas = self.failure_in(READING_SCHEMAS);
         lacks.newer_acls = self.failure_in(READING_ACLS);
         // No later checkpoint catches up with a registry that cannot be used.
-        let is_unusable = matches!(*self.registry.borrow(), Err(MirrorError::Refused(_)));
+        let is_unusable = matches!(*self.registry.borrow(), Err(CopyError::Refused(_)));
         if checkpoint.schemas.is_none() || is_unusable && lacks.newer_schemas.is_some() {
             lacks.schemas = lacks.newer_schemas.take();
         } else if self.lacks_registry() {
@@ -148,10 +150,10 @@ impl Recorder<'_> {
             complete_ms: Some(checkpoint.at_ms),
             ..Checkpoint::default()
         };
-        let judgement = Judgement::of_checkpoint(&caught_up, catalog, &Wanted::ALL);
+        let judgement = judge_checkpoint(&caught_up, catalog, &Wanted::ALL);
         let verdict = match judgement.is_complete() || self.settings.on_loss == OnLoss::Accept {
             true => Ok(()),
-            false => Err(MirrorError::Refused(judgement.summary(Kind::is_loss).join(" "))),
+            false => Err(CopyError::Refused(judgement.summary(Kind::is_loss).join(" "))),
         };
         self.jobs.note(KEEPING_THE_COPY_COMPLETE, verdict);
         let mut notes = judgement.summary(|_| true);
@@ -178,7 +180,7 @@ impl Recorder<'_> {
     }
 
     /// A single backup that has all records has no later chance to get the rest.
-    pub(super) fn judge_single_run(&self) -> MirrorResult {
+    pub(super) fn judge_single_run(&self) -> CopyResult {
         if self.failure_in(CHOOSING).is_some() {
             refuse!("No topic was backed up.");
         }
@@ -210,7 +212,7 @@ mod verdict_test {
 
     #[test]
     fn read_that_a_stop_cuts_short_is_not_called_a_failure() {
-        let cause = MirrorError::Refused(STOPPED.to_owned()).to_string();
+        let cause = CopyError::Refused(STOPPED.to_owned()).to_string();
         let text = describe_failure(READING_ACLS, &cause);
         assert!(text.contains("out of date") && !text.contains("failed"), "{text}");
         assert_eq!(

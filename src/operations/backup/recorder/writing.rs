@@ -1,28 +1,44 @@
 //! Uploads the drafts, and writes a checkpoint last of all that it needs.
 //!
-//! No step is ever given up or undone while the process lives. So each object is either part of the very
-//! checkpoint for which it was written, or of none.
+//! Between checkpoints the writer uploads the drafts that are ready. On an `Occasion`, the next checkpoint
+//! goes through these states, while the other jobs go on changing the ledger whenever a step waits.
+//!
+//! ```text
+//! state      step                    next state  why it comes here
+//! due        forget_undone_endings   due         It waits, and an undone ending must not count as a loss.
+//! due        take_snapshot           frozen      It never waits, so times, ends and drafts fit together.
+//! frozen     write_topics            recorded    After a wait, the ready drafts could have later records.
+//! recorded   guard_last_copies       judged      It asks the cluster, and the next step needs its fate.
+//! judged     write_schemas_and_acls  furnished   The records may need the newest schemas.
+//! furnished  note_lacks              furnished   What the step before could not read is lacking too.
+//! furnished  write_catalog           prepared    It names the manifests, the endings and the lacks.
+//! prepared   commit                  stored      Only now is all in the store that a restore needs.
+//! ```
+//!
+//! What the cluster or the registry does not tell stays as in the last checkpoint. A write is repeated while
+//! the store is unavailable, and any other failure of it ends the process. So no step is ever given up or
+//! undone, and each object is either part of the very checkpoint for which it was written, or of none.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::ledger::Topic;
+use super::generation::Topic;
 use super::losses::Losses;
-use super::survival::{Document, Evidence};
+use super::survival::{ClusterFate, Document, Extent, SampleLogs};
 use super::verdict::{ACLS_IN_DOUBT, READING_ACLS, READING_SCHEMAS, READING_SUBJECTS};
-use super::{COMPLETING, READING_GROUPS, Recorder};
-use crate::backup::acls::{AclReading, read_acls};
-use crate::backup::format::{
-    self, CLUSTER, Catalog, CatalogEntry, Checkpoint, Manifest, Object, PIECES_IN_A_LIST, Piece,
+use super::{COMPLETING, Lifecycle, READING_GROUPS, Recorder};
+use crate::acls::{AclReading, read_acls};
+use crate::format::{
+    self, CLUSTER, Catalog, CatalogEntry, Checkpoint, Lacks, Manifest, Object, PIECES_IN_A_LIST, Piece,
     checkpoint_key, encode, joined,
 };
-use crate::backup::schemas::SchemaReader;
-use crate::error::refuse;
-use crate::{MirrorError, MirrorResult};
+use crate::schemas::SchemaReader;
 use kavka_buckets::StoreError;
+use kavka_copying::{CopyError, CopyResult, refuse};
 use kavka_io::switches::{Rule, is_off};
 use kavka_shell::time::iso;
 use kavka_shell::units::{bytes, counted};
@@ -36,15 +52,41 @@ pub(super) struct Writer<'a> {
     /// That of the last checkpoint, and the id of each of its topics.
     catalog: Catalog,
     ids: BTreeMap<String, Option<String>>,
-    /// By the generation's folder.
+    /// What is uploaded of each generation, by its folder.
     pieces: BTreeMap<String, Vec<Piece>>,
     schemas: SchemaReader,
     losses: Losses,
 }
 
+/// Why a checkpoint is written. The first that applies counts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Occasion {
+    /// A single backup is complete, so this is its last checkpoint.
+    Done,
+    /// The process is stopping or has lost its patience, so this is its last checkpoint.
+    CutShort,
+    /// Another job waits for it.
+    Wanted,
+    /// The interval is over.
+    Routine,
+}
+
+/// All that a checkpoint takes from the ledger, at one instant.
+struct Snapshot {
+    /// It still refers to the catalog, the ACLs and the schemas of the one before.
+    checkpoint: Checkpoint,
+    /// They lack their pieces.
+    manifests: Vec<Manifest>,
+    /// They say nothing of the ACLs and the schemas yet.
+    lacks: Lacks,
+    extent: Extent,
+    /// What to tell of the generations that end.
+    lines: Vec<String>,
+}
+
 impl<'a> Writer<'a> {
     /// Fills the ledger from the newest checkpoint.
-    pub async fn resume(recorder: &'a Recorder<'a>) -> MirrorResult<Self> {
+    pub async fn resume(recorder: &'a Recorder<'a>) -> CopyResult<Self> {
         let backup = recorder.backup;
         let writer = Self {
             recorder,
@@ -59,21 +101,19 @@ impl<'a> Writer<'a> {
             return Ok(writer);
         };
         match writer.go_on_from(number).await {
-            Err(error) if error.is_loss() => {
-                Err(MirrorError::Fatal(match backup.has_expired(number).await {
-                    Ok(true) => format!("Another process writes to {}. So this one ends.", backup.url),
-                    Err(outage @ MirrorError::Store(_)) => return Err(outage),
-                    _ => format!(
-                        "{error}\nThe backup cannot continue from there. Keep it for restores, and begin \
-                         another in a new place."
-                    ),
-                }))
-            }
+            Err(error) if error.is_loss() => Err(CopyError::Fatal(match backup.has_expired(number).await {
+                Ok(true) => format!("Another process writes to {}. So this one ends.", backup.url),
+                Err(outage @ CopyError::Store(_)) => return Err(outage),
+                _ => format!(
+                    "{error}\nThe backup cannot continue from there. Keep it for restores, and begin \
+                     another in a new place."
+                ),
+            })),
             result => result,
         }
     }
 
-    async fn go_on_from(mut self, number: u64) -> MirrorResult<Self> {
+    async fn go_on_from(mut self, number: u64) -> CopyResult<Self> {
         let (recorder, backup) = (self.recorder, self.recorder.backup);
         let newest = backup.read_checkpoint(number).await?;
         let catalog: Catalog = backup.read_document(&newest.catalog).await?;
@@ -117,20 +157,16 @@ impl<'a> Writer<'a> {
         })
     }
 
-    pub async fn run(&mut self) -> MirrorResult {
-        let (recorder, settings, mut last) = (self.recorder, self.recorder.settings, Instant::now());
+    pub async fn run(&mut self) -> CopyResult {
+        let (recorder, mut last) = (self.recorder, Instant::now());
         let mut last_line = (Instant::now(), 0);
         loop {
-            let is_done = settings.is_single && recorder.has_completed.get() && !self.has_unchosen_topic();
-            let is_last = is_done || recorder.is_stopping.get() || recorder.has_lost_patience();
-            let is_wanted =
-                recorder.ledger.borrow().wants_checkpoint && last.elapsed() >= recorder.backup.second;
-            if is_last || is_wanted || last.elapsed() >= settings.interval {
+            if let Some(occasion) = self.occasion(last.elapsed()) {
                 last = Instant::now();
-                Box::pin(self.write_checkpoint(is_last || is_wanted)).await?;
-            }
-            if is_last {
-                return self.verdict(is_done);
+                Box::pin(self.write_checkpoint(occasion)).await?;
+                if matches!(occasion, Occasion::Done | Occasion::CutShort) {
+                    return self.verdict(occasion);
+                }
             }
             let _ = timeout(recorder.backup.second / 10, recorder.has_drafts.notified()).await;
             self.upload_drafts().await?;
@@ -149,6 +185,19 @@ impl<'a> Writer<'a> {
         }
     }
 
+    fn occasion(&self, since_last: Duration) -> Option<Occasion> {
+        let (recorder, settings) = (self.recorder, self.recorder.settings);
+        if settings.is_single && recorder.has_completed.get() && !self.has_unchosen_topic() {
+            Some(Occasion::Done)
+        } else if recorder.is_stopping() || recorder.has_lost_patience() {
+            Some(Occasion::CutShort)
+        } else if recorder.ledger.borrow().wants_checkpoint && since_last >= recorder.backup.second {
+            Some(Occasion::Wanted)
+        } else {
+            (since_last >= settings.interval).then_some(Occasion::Routine)
+        }
+    }
+
     /// Such a topic is no longer fetched, so the complete time cannot rise until after its last checkpoint.
     fn has_unchosen_topic(&self) -> bool {
         let ledger = self.recorder.ledger.borrow();
@@ -158,12 +207,13 @@ impl<'a> Writer<'a> {
             .any(|name| !self.recorder.settings.selection.has_topic(name))
     }
 
-    fn verdict(&self, is_done: bool) -> MirrorResult {
-        if self.recorder.is_source_replaced.get() {
+    /// How the process ends after its last checkpoint.
+    fn verdict(&self, occasion: Occasion) -> CopyResult {
+        if self.recorder.lifecycle.get() == Lifecycle::SourceReplaced {
             refuse!("Another cluster now answers at the source's address.");
         } else if !self.recorder.settings.is_single {
             return Ok(());
-        } else if !is_done {
+        } else if occasion != Occasion::Done {
             refuse!(
                 "The backup is not complete, and its next start continues from here. {}",
                 self.holdup().unwrap_or_default()
@@ -172,6 +222,7 @@ impl<'a> Writer<'a> {
         self.recorder.judge_single_run()
     }
 
+    /// What keeps the complete time from rising.
     fn holdup(&self) -> Option<String> {
         let failures = self.recorder.jobs.failures.borrow();
         let failure = failures.get(COMPLETING).or(failures.get(READING_GROUPS)).cloned();
@@ -186,11 +237,12 @@ impl<'a> Writer<'a> {
             .map(|text| format!("{text:.1000}"))
     }
 
-    async fn insist<T>(&self, step: impl AsyncFn() -> MirrorResult<T>) -> MirrorResult<T> {
+    /// Repeats the step while the store is unavailable, until a single backup loses its patience.
+    async fn insist<T>(&self, step: impl AsyncFn() -> CopyResult<T>) -> CopyResult<T> {
         const JOB: &str = "writing to the store";
         loop {
             match step().await {
-                Err(error @ MirrorError::Store(StoreError::Unavailable(_)))
+                Err(error @ CopyError::Store(StoreError::Unavailable(_)))
                     if !self.recorder.has_lost_patience() =>
                 {
                     self.recorder.jobs.note(JOB, Err(error))
@@ -201,7 +253,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    async fn upload(&self, folder: &str, ending: &str, content: Bytes) -> MirrorResult<Object> {
+    async fn upload(&self, folder: &str, ending: &str, content: Bytes) -> CopyResult<Object> {
         let (backup, uploaded) = (self.recorder.backup, &self.recorder.uploaded_bytes);
         let object =
             Box::pin(self.insist(async || backup.write(folder, self.number, ending, content.clone()).await))
@@ -211,7 +263,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes the document, unless the `old` object of the last checkpoint has it.
-    async fn share(&self, folder: &str, document: String, old: Option<&Object>) -> MirrorResult<Object> {
+    async fn share(&self, folder: &str, document: String, old: Option<&Object>) -> CopyResult<Object> {
         match old {
             Some(old) if old.parts()?.sha256 == format::sha256(document.as_bytes()) => Ok(old.clone()),
             _ => self.upload(folder, "json", document.into()).await,
@@ -219,7 +271,7 @@ impl<'a> Writer<'a> {
     }
 
     /// It takes the drafts that are ready before it first waits.
-    async fn upload_drafts(&mut self) -> MirrorResult {
+    async fn upload_drafts(&mut self) -> CopyResult {
         let (recorder, mut all) = (self.recorder, std::mem::take(&mut self.pieces));
         let ready = std::mem::take(&mut recorder.ledger.borrow_mut().ready);
         let uploads = stream::iter(ready).map(async |(folder, draft)| {
@@ -227,7 +279,7 @@ impl<'a> Writer<'a> {
             let object = self.upload(&folder, "records", draft.bytes.into()).await?;
             recorder.ledger.borrow_mut().ready_bytes -= memory;
             recorder.has_room.notify_waiters();
-            MirrorResult::Ok((
+            CopyResult::Ok((
                 folder,
                 Piece {
                     object,
@@ -245,11 +297,12 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
+    /// Drops the pieces that lie below the log starts, and gathers each full set of one level into a list.
     async fn write_manifest(
         &self,
         mut manifest: Manifest,
         pieces: Vec<Piece>,
-    ) -> MirrorResult<(Manifest, CatalogEntry)> {
+    ) -> CopyResult<(Manifest, CatalogEntry)> {
         let starts = manifest.starts();
         for piece in pieces
             .into_iter()
@@ -273,6 +326,7 @@ impl<'a> Writer<'a> {
             }
         }
         let old = self.catalog.topics.get(&manifest.topic);
+        // Until a new generation of the same topic has caught up, a restore uses the one before it.
         let previous = match old.filter(|_| {
             !manifest.has_caught_up()
                 && manifest.first_bytes.is_none()
@@ -293,17 +347,8 @@ impl<'a> Writer<'a> {
         ))
     }
 
-    /// Returns the manifests without their pieces.
-    fn take_snapshot(&self) -> Vec<Manifest> {
-        let mut ledger = self.recorder.ledger.borrow_mut();
-        let manifests = Vec::from_iter(ledger.topics.values().map(|it| it.manifest.clone()));
-        ledger.wants_checkpoint = false;
-        ledger.close_drafts(0);
-        ledger.note_checkpoint(self.recorder.now_ms(), || fastrand::u64(..));
-        manifests
-    }
-
-    async fn write_topics(&mut self, manifests: Vec<Manifest>) -> MirrorResult {
+    /// Uploads the ready drafts and then the manifests, and puts those into the catalog.
+    async fn write_topics(&mut self, manifests: Vec<Manifest>) -> CopyResult {
         self.upload_drafts().await?;
         let (mut old_pieces, mut written) = (std::mem::take(&mut self.pieces), Vec::new());
         let writes = stream::iter(manifests).map(|manifest| {
@@ -349,7 +394,7 @@ impl<'a> Writer<'a> {
 
     /// A single backup has no later checkpoint that could get the ACLs, so it waits for an agreement and
     /// tries again.
-    async fn read_acls(&self, were_read: bool) -> MirrorResult<AclReading> {
+    async fn read_acls(&self, were_read: bool) -> CopyResult<AclReading> {
         let Recorder {
             brief,
             trust,
@@ -373,7 +418,7 @@ impl<'a> Writer<'a> {
         job: &str,
         read: Document,
         old: Option<&Object>,
-    ) -> MirrorResult<Option<Object>> {
+    ) -> CopyResult<Option<Object>> {
         self.recorder
             .jobs
             .note(job, read.as_ref().map(drop).map_err(Clone::clone));
@@ -389,24 +434,26 @@ impl<'a> Writer<'a> {
         let at_ms = now_ms.max(last.map_or(0, |it| it.at_ms.saturating_add(1)));
         let text = "The last checkpoint lies in the future, so the times of new ones are wrong too. Correct \
                     the clock, or begin another backup.";
-        let error = (at_ms > now_ms + 60_000).then(|| MirrorError::Refused(text.to_owned()));
+        let error = (at_ms > now_ms + 60_000).then(|| CopyError::Refused(text.to_owned()));
         self.recorder.jobs.note("keeping time", error.map_or(Ok(()), Err));
         at_ms
     }
 
-    /// The schemas are read after the records, which may need the newest. Returns true if the ACLs were
-    /// read in an agreement that is in doubt.
+    /// Returns true if the ACLs were read in an agreement that is in doubt.
     async fn write_schemas_and_acls(
         &mut self,
         checkpoint: &mut Checkpoint,
-        evidence: &Evidence,
-    ) -> MirrorResult<bool> {
+        fate: ClusterFate,
+        samples: &SampleLogs,
+    ) -> CopyResult<bool> {
         let (recorder, schemas) = (self.recorder, self.read_schemas().await);
         let acls = self.read_acls(checkpoint.acls.is_some());
         let acls = recorder.unless_stopping(Box::pin(acls)).await;
         let are_acls_in_doubt = acls.as_ref().is_ok_and(|it| it.is_in_doubt);
         let acls = acls.map(|it| it.document);
-        let (acls, schemas) = recorder.unless_emptied(checkpoint, evidence, acls, schemas).await;
+        let (acls, schemas) = recorder
+            .unless_emptied(checkpoint, fate, samples, acls, schemas)
+            .await;
         if let Err(error) = &schemas {
             checkpoint
                 .holdup
@@ -421,12 +468,17 @@ impl<'a> Writer<'a> {
         Ok(are_acls_in_doubt)
     }
 
-    /// Writes all that the next checkpoint needs. Returns it, and what to tell of the generations that end.
-    async fn prepare(&mut self, last: Option<&Checkpoint>) -> MirrorResult<(Checkpoint, Vec<String>)> {
+    /// After a failure the endings stay, and the next checkpoint tries again.
+    async fn forget_undone_endings(&mut self) {
+        let undoing = self
+            .losses
+            .forget_undone(self.recorder, &mut self.catalog.endings);
+        let _ = self.recorder.unless_stopping(Box::pin(undoing)).await;
+    }
+
+    /// It also notes the endings and the peaks in the catalog, and makes all drafts ready.
+    fn take_snapshot(&mut self, last: Option<&Checkpoint>) -> Snapshot {
         let (recorder, guards_expiry) = (self.recorder, !self.recorder.settings.forces_expiry);
-        // After a failure the endings stay, and the next checkpoint tries again.
-        let undoing = self.losses.forget_undone(recorder, &mut self.catalog.endings);
-        let _ = recorder.unless_stopping(Box::pin(undoing)).await;
         let at_ms = self.time_after(last);
         let mut checkpoint = Checkpoint {
             number: self.number,
@@ -441,56 +493,92 @@ impl<'a> Writer<'a> {
         if !self.has_unchosen_topic() {
             checkpoint.complete_ms = recorder.ledger.borrow().complete_ms;
         }
+        // These two look at the generations that have ended, which the ledger then drops or renews.
         let lines = recorder.note_endings(&mut self.catalog.endings, self.number, at_ms);
-        let (extent, manifests) = (recorder.extent_of_loss(&self.catalog), self.take_snapshot());
+        let extent = recorder.extent_of_loss(&self.catalog);
+        let manifests = recorder
+            .ledger
+            .borrow_mut()
+            .take_manifests(recorder.now_ms(), || fastrand::u64(..));
         let lacks = recorder.lacks(&checkpoint, self.catalog.lacks.clone());
-        let mut evidence = Evidence::new(extent, &manifests);
         self.losses
             .note_peaks(&mut self.catalog, &manifests, last, checkpoint.oldest);
-        self.write_topics(manifests).await?;
-        let endings = &mut self.catalog.endings;
-        evidence.has_new_disks = recorder
-            .mark_last_copies(
-                endings,
-                &self.losses.offset_counts,
-                extent,
-                checkpoint.complete_ms,
-            )
-            .await;
-        checkpoint.holds_last_copy = guards_expiry
-            && endings
-                .iter()
-                .any(|it| it.is_last_copy || !evidence.has_records());
-        let are_acls_in_doubt = self.write_schemas_and_acls(&mut checkpoint, &evidence).await?;
-        match last.filter(|_| evidence.has_new_disks) {
-            Some(_) => recorder.add_lacks_of_last_copy(&mut self.catalog.lacks),
-            None => self.catalog.lacks = recorder.with_schemas_and_acls(lacks, &checkpoint),
+        Snapshot {
+            checkpoint,
+            manifests,
+            lacks,
+            extent,
+            lines,
+        }
+    }
+
+    /// Stops expiry while an ending is a last copy, or while there is an ending and no topic has had records.
+    async fn guard_last_copies(
+        &mut self,
+        checkpoint: &mut Checkpoint,
+        extent: Extent,
+        samples: &SampleLogs,
+    ) -> ClusterFate {
+        let (recorder, endings) = (self.recorder, &mut self.catalog.endings);
+        let fate = recorder.cluster_fate(extent, checkpoint.complete_ms).await;
+        recorder.mark_last_copies(endings, &self.losses.offset_counts, fate, checkpoint.complete_ms);
+        checkpoint.holds_last_copy = !recorder.settings.forces_expiry
+            && endings.iter().any(|it| it.is_last_copy || samples.is_empty());
+        fate
+    }
+
+    /// A wiped cluster cannot show that an earlier lack is over, so those of the last checkpoint stay.
+    fn note_lacks(&mut self, checkpoint: &Checkpoint, new: Lacks, was_wiped: bool, are_acls_in_doubt: bool) {
+        let lacks = &mut self.catalog.lacks;
+        match was_wiped {
+            true => self.recorder.add_lacks_of_last_copy(lacks),
+            false => *lacks = self.recorder.with_schemas_and_acls(new, checkpoint),
         }
         if are_acls_in_doubt {
-            self.catalog
-                .lacks
-                .newer_acls
-                .get_or_insert(ACLS_IN_DOUBT.to_owned());
+            lacks.newer_acls.get_or_insert(ACLS_IN_DOUBT.to_owned());
         }
+    }
+
+    async fn write_catalog(&self, checkpoint: &mut Checkpoint, last: Option<&Checkpoint>) -> CopyResult {
         checkpoint.topic_count = self.ids.len();
         checkpoint.catalog = self
             .share(CLUSTER, encode(&self.catalog)?, last.map(|it| &it.catalog))
             .await?;
-        Ok((checkpoint, lines))
+        Ok(())
     }
 
-    /// It prints a line if something has changed, or if it `is_told`.
-    async fn write_checkpoint(&mut self, is_told: bool) -> MirrorResult {
+    /// Writes all that the next checkpoint needs, in the order that the header explains. Returns the
+    /// checkpoint, and what to tell of the generations that end.
+    async fn prepare(&mut self, last: Option<&Checkpoint>) -> CopyResult<(Checkpoint, Vec<String>)> {
+        self.forget_undone_endings().await;
+        let snapshot = self.take_snapshot(last);
+        let (mut checkpoint, samples) = (snapshot.checkpoint, SampleLogs::of(&snapshot.manifests));
+        self.write_topics(snapshot.manifests).await?;
+        let fate = self
+            .guard_last_copies(&mut checkpoint, snapshot.extent, &samples)
+            .await;
+        let are_acls_in_doubt = self
+            .write_schemas_and_acls(&mut checkpoint, fate, &samples)
+            .await?;
+        let was_wiped = fate == ClusterFate::Wiped && last.is_some();
+        self.note_lacks(&checkpoint, snapshot.lacks, was_wiped, are_acls_in_doubt);
+        self.write_catalog(&mut checkpoint, last).await?;
+        Ok((checkpoint, snapshot.lines))
+    }
+
+    /// A routine checkpoint gets a line only if something has changed.
+    async fn write_checkpoint(&mut self, occasion: Occasion) -> CopyResult {
         let (recorder, last) = (self.recorder, self.recorder.newest.borrow().clone());
         let (backup, last) = (recorder.backup, last.as_ref());
         let (checkpoint, lines) = self.prepare(last).await?;
         if !self.insist(async || self.commit(&checkpoint, last).await).await? {
-            return Err(MirrorError::Fatal(format!(
+            return Err(CopyError::Fatal(format!(
                 "Another process writes to {}, or the store has lost the last checkpoint. So this one ends.",
                 backup.url
             )));
         }
-        if is_told || last.is_none_or(|it| it.catalog != checkpoint.catalog || it.holdup != checkpoint.holdup)
+        if occasion != Occasion::Routine
+            || last.is_none_or(|it| it.catalog != checkpoint.catalog || it.holdup != checkpoint.holdup)
         {
             backup.say(format!(
                 "Stored {} at {}. {}",
@@ -507,7 +595,7 @@ impl<'a> Writer<'a> {
     }
 
     /// False if this process has not written the checkpoint, or if its number had already expired.
-    async fn commit(&self, checkpoint: &Checkpoint, last: Option<&Checkpoint>) -> MirrorResult<bool> {
+    async fn commit(&self, checkpoint: &Checkpoint, last: Option<&Checkpoint>) -> CopyResult<bool> {
         let (backup, key, content) = (
             self.recorder.backup,
             checkpoint_key(self.number),
@@ -517,7 +605,7 @@ impl<'a> Writer<'a> {
             return backup.replace(&key, &content).await.map(|()| true);
         }
         let has = async |expected: &Checkpoint| match backup.read_checkpoint(expected.number).await {
-            Err(MirrorError::Store(StoreError::Missing(_))) => Ok(false),
+            Err(CopyError::Store(StoreError::Missing(_))) => Ok(false),
             read => read.map(|found| found == *expected),
         };
         let is_own = match backup.create_new(&key, &content).await {
@@ -525,6 +613,7 @@ impl<'a> Writer<'a> {
             Err(_) if !backup.is_directory() && has(checkpoint).await? => true,
             created => created? || has(checkpoint).await?,
         };
+        // The key was also free if another process has gone on and let it expire. Then `last` is gone too.
         Ok(match last {
             Some(last) => is_own && has(last).await?,
             None => is_own && backup.checkpoint_numbers().await? == [self.number],
