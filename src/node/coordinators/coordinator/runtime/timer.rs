@@ -145,12 +145,9 @@ impl<T: TimerEvent> TimerQueue<T> {
         None
     }
 
-    pub fn len(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn len(&self) -> usize {
         self.timers.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.timers.is_empty()
     }
 }
 

@@ -35,7 +35,7 @@ fn cancelled_timer_does_not_fire() {
     timers.schedule(MonotonicMs::at(10), (2, 1));
     timers.cancel(&1);
     assert_eq!(timers.pop_due(MonotonicMs::at(10)), Some((2, 1)));
-    assert!(timers.is_empty());
+    assert!(timers.timers.is_empty());
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn timers_that_are_gone_leave_nothing_for_long() {
     }
     assert_eq!(timers.pop_due(MonotonicMs::at(1_000_000)), Some((2, 9_999)));
     assert_eq!(timers.pop_due(MonotonicMs::MAX), Some((0, 0)));
-    assert!(timers.is_empty() && timers.heap.is_empty());
+    assert!(timers.timers.is_empty() && timers.heap.is_empty());
 }
 
 #[test]

@@ -6,7 +6,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::group::assignor::TopicPartitions;
 use kavka_collections::stable_sort::CollectByInsert;
-use kavka_concepts::embedded_protocol::{MalformedProtocol, assignment, subscription, version};
+use kavka_concepts::embedded_protocol::MalformedProtocol;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::records::consumer_protocol::consumer_protocol_assignment::TopicPartition;
 use kavka_protocol::records::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
