@@ -10,7 +10,8 @@ use super::{CliError, command_config, docker, running_nodes};
 use kavka_client::{Address, ClientError, Connector, api_versions_request};
 use kavka_cluster_client::{ClientSettings, Cluster, ClusterError, ClusterResult, Route};
 use kavka_concepts::HealthQuestion;
-use kavka_config::{KafkaConfig, ProcessRole, SecurityProtocol};
+use kavka_config::listeners::SecurityProtocol;
+use kavka_config::{KafkaConfig, ProcessRole};
 use kavka_protocol::{ApiKey, ErrorCode};
 use kavka_server::security::own_connector;
 use kavka_shell::Flags;
@@ -290,12 +291,17 @@ fn if_served<T>(result: ClusterResult<T>) -> ClusterResult<Option<T>> {
 
 /// Words a request that got no response. It leaves the address out, because `check_any` puts that in front.
 fn no_response(_: &Address, error: &ClientError) -> String {
+    let ended = |source: &dyn std::fmt::Display| {
+        format!(
+            "the connection ended ({source}); a secured listener needs --command-config with its security.protocol, or --profile"
+        )
+    };
     match error {
         ClientError::Connect { source, .. } => source.to_string(),
+        ClientError::HandshakeFailed { reason, .. } => format!("the TLS handshake failed: {reason}"),
         ClientError::TimedOut => format!("no answer within {TIMEOUT:?}"),
-        ClientError::Disconnected { source, .. } => format!(
-            "the connection ended ({source}); a secured listener needs --command-config with its security.protocol, or --profile"
-        ),
+        ClientError::Disconnected { source, .. } => ended(source),
+        ClientError::OtherProtocol { protocol, .. } => ended(protocol),
         _ => error.to_string(),
     }
 }

@@ -11,7 +11,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::time::Instant;
 
 use super::dial::{DialedName, dial};
-use super::error::{HandshakeFailed, OtherProtocol};
+use super::error::OtherProtocol;
 use super::stream::Stream;
 use super::{Address, ClientError, Connector, Traffic, codec};
 use kavka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
@@ -66,11 +66,7 @@ impl Connection {
         let opening = Stream::open(address, connect(address, connector, &mut dialed));
         let stream = tokio::time::timeout(timeout, opening)
             .await
-            .unwrap_or_else(|elapsed| Err(elapsed.into()))
-            .map_err(|source| ClientError::Connect {
-                address: address.clone(),
-                source,
-            })?;
+            .map_err(|elapsed| ClientError::connect(address, elapsed.into()))??;
         let mut connection = Self {
             address: address.clone(),
             client_id: connector.client_id.clone(),
@@ -86,8 +82,10 @@ impl Connection {
             // With TLS 1.3, a client learns only now that its certificate was refused.
             Err(ClientError::Disconnected { address, source }) if connection.stream.is_tls() => {
                 let is_refusal = source.kind() == io::ErrorKind::InvalidData;
-                let source = handshake_failed(source, is_refusal);
-                return Err(ClientError::Connect { address, source });
+                return Err(handshake_failed(&address, source, is_refusal));
+            }
+            Err(ClientError::OtherProtocol { address, protocol }) if connection.stream.is_tls() => {
+                return Err(handshake_failed(&address, protocol, false));
             }
             result => result?,
         };
@@ -104,7 +102,8 @@ impl Connection {
             // If the port speaks another protocol, its first bytes must not be taken for a frame's size.
             self.receive(SIZE_PREFIX_BYTES).await?;
             if let Some(protocol) = OtherProtocol::of_first_answer(&self.received) {
-                return Err(self.disconnected(io::Error::other(protocol)));
+                let address = self.address.clone();
+                return Err(ClientError::OtherProtocol { address, protocol });
             }
             let response = self.read_frame().await?;
             if !refuses_version(&response) {
@@ -147,10 +146,8 @@ impl Connection {
         request.node_id = node_id;
         let code = ErrorCode::from_code(self.send(i16::MAX, |_| request).await?.error_code);
         if code == ErrorCode::RebootstrapRequired {
-            return Err(ClientError::Connect {
-                address: self.address.clone(),
-                source: io::Error::other(format!("another node than broker {node_id} answers there")),
-            });
+            let source = io::Error::other(format!("another node than broker {node_id} answers there"));
+            return Err(ClientError::connect(&self.address, source));
         }
         Ok(!code.is_error())
     }
@@ -313,28 +310,28 @@ fn refuses_version(response: &[u8]) -> bool {
     response.get(4..6) == Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes())
 }
 
-/// Keeps only the error's text. From a kind such as `ConnectionReset`, callers would conclude that the node
-/// is gone, but one that breaks a handshake off is alive. `is_refusal` means that TLS itself said no, and not
-/// just the network.
-fn handshake_failed(error: impl ToString, is_refusal: bool) -> io::Error {
-    io::Error::other(HandshakeFailed {
+fn handshake_failed(address: &Address, error: impl ToString, is_refusal: bool) -> ClientError {
+    ClientError::HandshakeFailed {
+        address: address.clone(),
         reason: error.to_string(),
         is_refusal,
-    })
+    }
 }
 
 async fn connect(
     address: &Address,
     connector: &Connector,
     dialed: &mut Option<DialedName>,
-) -> io::Result<Socket> {
-    let (stream, name) = dial(address, connector.receive_buffer_bytes).await?;
+) -> Result<Socket, ClientError> {
+    let failed = |source| ClientError::connect(address, source);
+    let dialing = dial(address, connector.receive_buffer_bytes);
+    let (stream, name) = dialing.await.map_err(failed)?;
     *dialed = name;
     // With SASL and without TLS, the credentials go to whoever has this address now. So the address must
     // still be that of the host name.
     let sends_credentials_openly = connector.sasl.is_some() && connector.tls.is_none();
     if sends_credentials_openly && let Some(name) = dialed.as_ref() {
-        name.check_is_current()?;
+        name.check_is_current().map_err(failed)?;
     }
     let mut socket = Socket::from(stream);
     if let Some(tls) = &connector.tls {
@@ -342,7 +339,7 @@ async fn connect(
             .await
             .map_err(|error| {
                 let is_refusal = !matches!(error, HandshakeError::Io(_) | HandshakeError::TimedOut);
-                handshake_failed(error, is_refusal)
+                handshake_failed(address, error, is_refusal)
             })?;
     }
     Ok(socket)

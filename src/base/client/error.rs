@@ -15,12 +15,28 @@ pub enum ClientError {
     /// The request was not sent.
     #[error("cannot connect to {address}: {source}")]
     Connect { address: Address, source: io::Error },
+    /// The request was not sent. The other node is alive, even if it has broken the handshake off.
+    #[error("cannot connect to {address}: the TLS handshake failed: {reason}")]
+    HandshakeFailed {
+        address: Address,
+        reason: String,
+        /// True if one side has refused the other's certificate, version of TLS or ciphers. False if the
+        /// connection merely broke, as it does at a plaintext listener.
+        is_refusal: bool,
+    },
+    /// The first answer was not in Kafka's protocol.
+    #[error("the connection to {address} ended: {protocol}")]
+    OtherProtocol {
+        address: Address,
+        protocol: OtherProtocol,
+    },
     /// The request was not sent. The other node is alive, and may know the credentials a moment later.
     #[error("the {mechanism} login at {address} failed: {reason}")]
     Login {
         address: Address,
         mechanism: String,
         reason: String,
+        failure: LoginFailure,
     },
     /// The other node may have acted on the request.
     #[error("the connection to {address} ended: {source}")]
@@ -42,15 +58,6 @@ pub enum ClientError {
     InvalidResponse { reason: String },
 }
 
-/// A [`ClientError`] with the cause of a failed login. `ClientError::Login` has that cause only as text.
-#[derive(Debug, thiserror::Error)]
-#[error("{error}")]
-pub struct PeerError {
-    pub error: ClientError,
-    /// `None` unless `error` is a failed login.
-    pub login: Option<LoginFailure>,
-}
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LoginFailure {
     /// The node has rejected the credentials.
@@ -63,31 +70,9 @@ pub enum LoginFailure {
     Other,
 }
 
-impl PeerError {
-    /// How long to wait before the next login, if the node has refused this one only for coming too soon.
-    pub fn login_pause(&self) -> Option<Duration> {
-        (self.login == Some(LoginFailure::TooFrequent)).then_some(LOGIN_PAUSE)
-    }
-}
-
-impl From<ClientError> for PeerError {
-    fn from(error: ClientError) -> Self {
-        Self { error, login: None }
-    }
-}
-
-/// The source of a [`ClientError::Connect`] that TLS has caused.
+/// What a port speaks in place of Kafka's protocol.
 #[derive(Debug, thiserror::Error)]
-#[error("the TLS handshake failed: {reason}")]
-pub(super) struct HandshakeFailed {
-    pub(super) reason: String,
-    /// False if the connection merely broke.
-    pub(super) is_refusal: bool,
-}
-
-/// The source of a [`ClientError::Disconnected`] whose first answer was not in Kafka's protocol.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum OtherProtocol {
+pub enum OtherProtocol {
     #[error("an HTTP server answers there, not a Kafka node")]
     Http,
     #[error("that listener uses TLS, so security.protocol must be SSL or SASL_SSL")]
@@ -108,30 +93,15 @@ impl OtherProtocol {
 }
 
 impl ClientError {
-    #[doc(hidden)]
-    pub fn is_other_protocol(&self) -> bool {
-        matches!(self, Self::Disconnected { source, .. }
-            if source.get_ref().is_some_and(|error| error.is::<OtherProtocol>()))
+    pub(super) fn connect(address: &Address, source: io::Error) -> Self {
+        let address = address.clone();
+        Self::Connect { address, source }
     }
 
-    /// True if the connection ended during the handshake of TLS, as it does at a plaintext listener.
-    #[doc(hidden)]
-    pub fn is_broken_handshake(&self) -> bool {
-        self.handshake_failure()
-            .is_some_and(|failure| !failure.is_refusal)
-    }
-
-    /// True if one side has refused the other's certificate, version of TLS or ciphers.
-    #[doc(hidden)]
-    pub fn is_tls_refusal(&self) -> bool {
-        self.handshake_failure().is_some_and(|failure| failure.is_refusal)
-    }
-
-    fn handshake_failure(&self) -> Option<&HandshakeFailed> {
-        let Self::Connect { source, .. } = self else {
-            return None;
-        };
-        source.get_ref()?.downcast_ref()
+    /// How long to wait before the next login, if the node has refused this one only for coming too soon.
+    pub fn login_pause(&self) -> Option<Duration> {
+        matches!(self, Self::Login { failure, .. } if *failure == LoginFailure::TooFrequent)
+            .then_some(LOGIN_PAUSE)
     }
 
     /// True if the other host refused, reset or closed the connection, as it does when the process has died.
@@ -150,14 +120,12 @@ impl ClientError {
         )
     }
 
-    #[doc(hidden)]
     pub fn invalid_request(reason: impl ToString) -> Self {
         Self::InvalidRequest {
             reason: reason.to_string(),
         }
     }
 
-    #[doc(hidden)]
     pub fn invalid_response(reason: impl ToString) -> Self {
         Self::InvalidResponse {
             reason: reason.to_string(),
@@ -169,9 +137,11 @@ impl ClientError {
 impl From<ClientError> for ApiError {
     fn from(error: ClientError) -> Self {
         let code = match error {
-            ClientError::Connect { .. } | ClientError::Login { .. } | ClientError::Disconnected { .. } => {
-                ErrorCode::NetworkException
-            }
+            ClientError::Connect { .. }
+            | ClientError::HandshakeFailed { .. }
+            | ClientError::OtherProtocol { .. }
+            | ClientError::Login { .. }
+            | ClientError::Disconnected { .. } => ErrorCode::NetworkException,
             ClientError::TimedOut => ErrorCode::RequestTimedOut,
             ClientError::NoController | ClientError::ControllerChanged => ErrorCode::NotController,
             ClientError::UnsupportedVersion { .. } => ErrorCode::UnsupportedVersion,

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::connection::Connection;
-use super::{Address, ClientError, PeerError, Pipeline, Traffic, codec, sasl};
+use super::{Address, ClientError, Pipeline, Traffic, codec, sasl};
 use kavka_io::alarm;
 use kavka_protocol::messages::ApiVersionsResponse;
 use kavka_protocol::{Request, StrBytes};
@@ -58,7 +58,6 @@ impl Connector {
     }
 
     /// Lets the time to connect double up to this limit while attempts run out of time (KIP-601).
-    #[doc(hidden)]
     pub fn with_connect_timeout_max(self, connect_timeout_max: Duration) -> Self {
         Self {
             connect_timeout_max,
@@ -66,7 +65,6 @@ impl Connector {
         }
     }
 
-    #[doc(hidden)]
     pub fn in_cluster(&self, cluster_id: &str) -> Self {
         Self {
             cluster_id: Some(StrBytes::from_string(cluster_id.to_owned())),
@@ -74,7 +72,6 @@ impl Connector {
         }
     }
 
-    #[doc(hidden)]
     pub fn to_broker(&self, broker_id: i32) -> Self {
         Self {
             broker_id: Some(broker_id),
@@ -82,7 +79,6 @@ impl Connector {
         }
     }
 
-    #[doc(hidden)]
     pub fn with_receive_buffer(self, receive_buffer_bytes: Option<u32>) -> Self {
         Self {
             receive_buffer_bytes,
@@ -90,7 +86,6 @@ impl Connector {
         }
     }
 
-    #[doc(hidden)]
     pub fn counting(&self, traffic: Arc<Traffic>) -> Self {
         Self {
             traffic: Some(traffic),
@@ -185,18 +180,6 @@ impl Peer {
         timeout: Duration,
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, ClientError> {
-        let response = self.call(max_version, timeout, build).await;
-        response.map_err(|failure| failure.error)
-    }
-
-    /// Like [`Self::send_up_to`], for callers that act on the cause of a failed login.
-    #[doc(hidden)]
-    pub async fn call<R: Request>(
-        &mut self,
-        max_version: i16,
-        timeout: Duration,
-        build: impl FnOnce(i16) -> R,
-    ) -> Result<R::Response, PeerError> {
         let mut call = self.begin_call(timeout).await?;
         let request = call.connection.encode(max_version, build)?;
         let frame = call.round_trip(request.frame).await?;
@@ -211,7 +194,6 @@ impl Peer {
     ///
     /// `prepare` gets the version and lends the request. `decode` gets the response's frame, the version, and
     /// the correlation id that the response must have.
-    #[doc(hidden)]
     pub async fn send_again<'a, R: Request + 'a, T>(
         &mut self,
         (max_version, timeout): (i16, Duration),
@@ -226,7 +208,7 @@ impl Peer {
         let (mut connection, _expiring) = match current.filter(|connection| connection.is_usable()) {
             Some(connection) => (connection, None),
             None => {
-                let call = self.begin_call(timeout).await.map_err(|failure| failure.error)?;
+                let call = self.begin_call(timeout).await?;
                 (call.connection, call._expiring)
             }
         };
@@ -238,7 +220,7 @@ impl Peer {
         Ok(response)
     }
 
-    fn begin_call(&mut self, timeout: Duration) -> BoxFuture<'_, Result<OpenCall, PeerError>> {
+    fn begin_call(&mut self, timeout: Duration) -> BoxFuture<'_, Result<OpenCall, ClientError>> {
         Box::pin(async move {
             let began = Instant::now();
             let expiring = self.connection.take_if(|connection| connection.needs_renewal());
@@ -253,16 +235,14 @@ impl Peer {
 
     /// Connects and logs in now, unless there is a connection that can carry a request. It makes only one
     /// attempt, even if the node limits the rate of logins.
-    #[doc(hidden)]
-    pub async fn open(&mut self, timeout: Duration) -> Result<(), PeerError> {
+    pub async fn open(&mut self, timeout: Duration) -> Result<(), ClientError> {
         let connection = tokio::time::timeout(timeout, self.take_connection()).await;
-        self.connection = Some(connection.unwrap_or(Err(ClientError::TimedOut.into()))?);
+        self.connection = Some(connection.unwrap_or(Err(ClientError::TimedOut))?);
         Ok(())
     }
 
     /// Makes a new connection on which several requests may be in flight.
-    #[doc(hidden)]
-    pub async fn into_pipeline(mut self, timeout: Duration) -> Result<Pipeline, PeerError> {
+    pub async fn into_pipeline(mut self, timeout: Duration) -> Result<Pipeline, ClientError> {
         self.connection = None;
         Ok(Pipeline::new(*self.take_connection_within(timeout).await?))
     }
@@ -275,7 +255,6 @@ impl Peer {
     }
 
     /// Makes the next connection try another address of the host first, if it has several.
-    #[doc(hidden)]
     pub fn distrust_address(&self) {
         if let Some(connection) = &self.connection {
             connection.distrust_address();
@@ -292,12 +271,12 @@ impl Peer {
     }
 
     /// Like `take_connection`, but it waits and logs in again while the node limits the rate of logins.
-    async fn take_connection_within(&mut self, timeout: Duration) -> Result<Box<Connection>, PeerError> {
+    async fn take_connection_within(&mut self, timeout: Duration) -> Result<Box<Connection>, ClientError> {
         let (began, mut time_left) = (Instant::now(), timeout);
         loop {
             let taken = tokio::time::timeout(time_left, self.take_connection()).await;
-            let taken = taken.unwrap_or(Err(ClientError::TimedOut.into()));
-            match taken.as_ref().err().and_then(PeerError::login_pause) {
+            let taken = taken.unwrap_or(Err(ClientError::TimedOut));
+            match taken.as_ref().err().and_then(ClientError::login_pause) {
                 Some(pause) if began.elapsed() + pause < timeout => tokio::time::sleep(pause).await,
                 _ => return taken,
             }
@@ -306,14 +285,14 @@ impl Peer {
     }
 
     /// Moves the present connection out if it is usable, and otherwise makes a new one.
-    async fn take_connection(&mut self) -> Result<Box<Connection>, PeerError> {
+    async fn take_connection(&mut self) -> Result<Box<Connection>, ClientError> {
         if let Some(connection) = self.connection.take().filter(|connection| connection.is_usable()) {
             return Ok(connection);
         }
         Box::pin(self.connect()).await.map(Box::new)
     }
 
-    async fn connect(&mut self) -> Result<Connection, PeerError> {
+    async fn connect(&mut self) -> Result<Connection, ClientError> {
         let opened = Connection::open(&self.address, &self.connector, self.connect_timeout).await;
         self.connect_timeout = self.connect_timeout_after(&opened);
         let mut connection = opened?;

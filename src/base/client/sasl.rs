@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::connection::Connection;
-use super::{Address, ClientError, LoginFailure, PeerError};
+use super::{Address, ClientError, LoginFailure};
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
@@ -43,28 +43,27 @@ pub(super) async fn log_in(
     connection: &mut Connection,
     address: &Address,
     client: &SaslClient,
-) -> Result<Option<Instant>, PeerError> {
+) -> Result<Option<Instant>, ClientError> {
     exchange_tokens(connection, &address.host, client)
         .await
         .map_err(|cause| {
-            let error = ClientError::Login {
-                address: address.clone(),
-                mechanism: client.mechanism_name.clone(),
-                reason: cause.to_string(),
-            };
+            let reason = cause.to_string();
             let failure = match cause {
                 LoginError::Refused(reason) if reason.contains(TOO_MANY_LOGINS) => LoginFailure::TooFrequent,
                 LoginError::Refused(_) => LoginFailure::Refused,
                 LoginError::Request(ClientError::Disconnected { .. }) => LoginFailure::ConnectionBroke,
                 _ => LoginFailure::Other,
             };
+            let error = ClientError::Login {
+                address: address.clone(),
+                mechanism: client.mechanism_name.clone(),
+                reason,
+                failure,
+            };
             if failure != LoginFailure::TooFrequent && WARNINGS.admits_now() {
                 warn!("{error}");
             }
-            PeerError {
-                error,
-                login: Some(failure),
-            }
+            error
         })
 }
 

@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::{Buf, BytesMut};
 
-use super::Address;
+use super::{Address, ClientError};
 #[cfg(any(test, feature = "testing"))]
 use kavka_io::sim_network::{SimHost, SimStream};
 use kavka_security::Socket;
@@ -22,14 +22,15 @@ impl Stream {
     #[cfg_attr(not(any(test, feature = "testing")), expect(unused_variables))]
     pub(super) async fn open(
         address: &Address,
-        connect: impl Future<Output = io::Result<Socket>>,
-    ) -> io::Result<Self> {
+        connect: impl Future<Output = Result<Socket, ClientError>>,
+    ) -> Result<Self, ClientError> {
         #[cfg(any(test, feature = "testing"))]
         if let Some(host) = SimHost::current() {
             return host
                 .connect(&address.host, address.port)
                 .await
-                .map(Self::Simulated);
+                .map(Self::Simulated)
+                .map_err(|source| ClientError::connect(address, source));
         }
         connect.await.map(Self::Socket)
     }

@@ -22,7 +22,7 @@ use super::coordinators::{coordinators_in, find_request};
 use super::delays::SilenceWatch;
 use super::nodes::Nodes;
 use super::{ClientSettings, ClusterError, ClusterResult, Metadata, Node, Retry, check, topic_name};
-use kavka_client::{Address, ClientError, Peer, PeerError};
+use kavka_client::{Address, ClientError, Peer};
 use kavka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kavka_protocol::messages::{
     ApiVersionsResponse, DescribeClusterRequest, MetadataRequest, MetadataResponse,
@@ -522,43 +522,43 @@ impl Cluster {
         build: impl FnOnce(i16) -> R,
     ) -> ClusterResult<R::Response> {
         let _watch = self.watch_silence(peer.address(), ApiKey::from_code(R::KEY));
-        let response = peer.call(max_version, self.settings.request_timeout, build).await;
+        let response = peer
+            .send_up_to(max_version, self.settings.request_timeout, build)
+            .await;
         let response = response.map_err(|error| self.note_failure(peer.address(), error))?;
         self.nodes.lock().keep_idle(peer);
         Ok(response)
     }
 
     /// Words the error for the user. After a retriable one, it also forgets what it knew of that address.
-    pub(super) fn note_failure(&self, address: &Address, failure: PeerError) -> ClusterError {
+    pub(super) fn note_failure(&self, address: &Address, error: ClientError) -> ClusterError {
         let mut nodes = self.nodes.lock();
-        if failure.error.is_retriable() && failure.login_pause().is_none() {
+        if error.is_retriable() && error.login_pause().is_none() {
             nodes.forget(address);
         }
         match self.wording {
-            Some(wording) => in_callers_words(wording, address, failure),
-            None => in_default_words(address, failure, nodes.has_had_contact),
+            Some(wording) => in_callers_words(wording, address, error),
+            None => in_default_words(address, error, nodes.has_had_contact),
         }
     }
 }
 
-fn in_callers_words(wording: Wording, address: &Address, failure: PeerError) -> ClusterError {
-    let error = &failure.error;
+fn in_callers_words(wording: Wording, address: &Address, error: ClientError) -> ClusterError {
     if matches!(error, ClientError::UnsupportedVersion { .. }) {
-        failure.into()
+        error.into()
     } else if error.is_retriable() {
-        ClusterError::Unanswered(wording(address, error))
+        ClusterError::Unanswered(wording(address, &error))
     } else {
-        ClusterError::Invalid(wording(address, error))
+        ClusterError::Invalid(wording(address, &error))
     }
 }
 
-fn in_default_words(address: &Address, failure: PeerError, has_had_contact: bool) -> ClusterError {
-    let error = &failure.error;
+fn in_default_words(address: &Address, error: ClientError, has_had_contact: bool) -> ClusterError {
     if matches!(error, ClientError::TimedOut) {
         return ClusterError::Unanswered(format!("no answer came from {address}"));
     }
-    if has_had_contact || error.is_other_protocol() {
-        return failure.into();
+    if has_had_contact || matches!(error, ClientError::OtherProtocol { .. }) {
+        return error.into();
     }
     // No node has answered yet, so `security.protocol` may be wrong. A listener with another security
     // protocol closes the connection without a word.
@@ -566,12 +566,18 @@ fn in_default_words(address: &Address, failure: PeerError, has_had_contact: bool
         ClusterError::Unanswered(format!(
             "{error}; if that listener uses TLS or SASL, give its security.protocol with --command-config"
         ))
-    } else if error.is_broken_handshake() {
+    } else if matches!(
+        error,
+        ClientError::HandshakeFailed {
+            is_refusal: false,
+            ..
+        }
+    ) {
         ClusterError::Unanswered(format!(
             "{error}; if that listener does not use TLS, change security.protocol"
         ))
     } else {
-        failure.into()
+        error.into()
     }
 }
 

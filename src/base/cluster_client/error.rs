@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use kavka_client::{ClientError, LoginFailure, PeerError};
+use kavka_client::{ClientError, LoginFailure};
 use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 pub type ClusterResult<T> = Result<T, ClusterError>;
@@ -177,27 +177,18 @@ impl From<ErrorCode> for ClusterError {
     }
 }
 
-impl From<PeerError> for ClusterError {
-    fn from(PeerError { error, login }: PeerError) -> Self {
-        match login {
-            Some(LoginFailure::ConnectionBroke | LoginFailure::TooFrequent) => {
-                Self::Unanswered(error.to_string())
-            }
-            Some(failure) => Self::Login(error.to_string(), failure),
-            None => error.into(),
-        }
-    }
-}
-
 impl From<ClientError> for ClusterError {
     fn from(error: ClientError) -> Self {
         let message = error.to_string();
         match error {
-            ClientError::Login { .. } => Self::Login(message, LoginFailure::Other),
+            ClientError::Login { failure, .. } => match failure {
+                LoginFailure::ConnectionBroke | LoginFailure::TooFrequent => Self::Unanswered(message),
+                LoginFailure::Refused | LoginFailure::Other => Self::Login(message, failure),
+            },
             ClientError::UnsupportedVersion { api } => Self::Unsupported { api },
             // Waiting mends neither of the next two, so they come before the look at `is_retriable`.
-            _ if error.is_tls_refusal() => Self::Tls(message),
-            _ if error.is_other_protocol() => Self::Invalid(message),
+            ClientError::HandshakeFailed { is_refusal: true, .. } => Self::Tls(message),
+            ClientError::OtherProtocol { .. } => Self::Invalid(message),
             _ if error.is_retriable() => Self::Unanswered(message),
             _ => Self::Invalid(message),
         }
@@ -215,9 +206,9 @@ mod error_test {
                 address: kavka_client::Address::new("host", 1),
                 mechanism: "PLAIN".to_owned(),
                 reason: "the connection to a database failed".to_owned(),
+                failure,
             };
-            let login = Some(failure);
-            ClusterError::from(PeerError { error, login }).is_misrouted()
+            ClusterError::from(error).is_misrouted()
         };
         assert!(is_repeated(LoginFailure::ConnectionBroke));
         assert!(is_repeated(LoginFailure::TooFrequent));

@@ -8,7 +8,7 @@ use futures_util::stream::{self, Stream, StreamExt};
 use tokio::time::timeout;
 
 use super::{Cluster, ClusterResult, Route};
-use kavka_client::{Address, ClientError, PeerError};
+use kavka_client::{Address, ClientError};
 use kavka_protocol::Request;
 
 /// So many requests fit into a socket's buffer, so no write waits for a node that waits for us to read.
@@ -45,7 +45,7 @@ impl Cluster {
         address: &Address,
         count: usize,
         build: impl Fn(i16, usize) -> R,
-    ) -> Result<Vec<R::Response>, PeerError> {
+    ) -> Result<Vec<R::Response>, ClientError> {
         let limit = self.settings().request_timeout;
         let idle = self.nodes.lock().pipelines.remove(address);
         let mut pipeline = match idle {

@@ -15,9 +15,9 @@ use kavka_client::{Address, ClientError, Connector};
 use kavka_cluster_client::admin::configs::ConfigEntry;
 use kavka_cluster_client::admin::replica_sets::{MIN_ISR, ReplicaSet};
 use kavka_cluster_client::{ClientSettings, Cluster, ClusterError, ClusterResult, Metadata, Route};
+use kavka_concepts::ConfigResource;
 use kavka_config::KafkaConfig;
 use kavka_config::describe::ConfigSource;
-use kavka_metadata::ConfigResource;
 use kavka_protocol::messages::api_versions_response::ApiVersion;
 use kavka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kavka_protocol::messages::list_groups_response::ListedGroup;
@@ -390,10 +390,13 @@ impl BrokerClient {
     }
 }
 
-/// Words a failed request so that it names the address. `Connect` and `Disconnected` do so already.
+/// Words a failed request so that it names the address. The errors of a connection do so already.
 fn no_response(address: &Address, error: &ClientError) -> String {
     match error {
-        ClientError::Connect { .. } | ClientError::Disconnected { .. } => error.to_string(),
+        ClientError::Connect { .. }
+        | ClientError::HandshakeFailed { .. }
+        | ClientError::OtherProtocol { .. }
+        | ClientError::Disconnected { .. } => error.to_string(),
         _ => format!("{address}: {error}"),
     }
 }

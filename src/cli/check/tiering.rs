@@ -13,6 +13,7 @@ use super::security::own_address;
 use super::survey::{Survey, TIMEOUT};
 use super::topics::SettingsByTopic;
 use crate::CliError;
+use kavka_buckets::StoreResult;
 use kavka_client::Connector;
 use kavka_cluster_client::Partition;
 use kavka_config::{KafkaConfig, tiering};
@@ -23,7 +24,7 @@ use kavka_protocol::{ErrorCode, StrBytes};
 use kavka_record::{Batches, records_of_bounded};
 use kavka_remote::catalog::Catalog;
 use kavka_remote::events::Event;
-use kavka_remote::store::{ReadRequest, SegmentStore, StoreResult};
+use kavka_remote::store::{ReadRequest, SegmentStore};
 use kavka_remote::{RemoteSegment, SegmentState};
 use kavka_server::security::own_connector;
 
@@ -146,10 +147,7 @@ async fn may_read_and_write(config: &KafkaConfig) -> Option<bool> {
         .with_allow_auto_topic_creation(false)
         .with_include_topic_authorized_operations(true);
     let mut peer = connector.peer(own_address(config)?);
-    let mut response = peer
-        .send_up_to(i16::MAX, TIMEOUT, |_| request.clone())
-        .await
-        .ok()?;
+    let mut response = peer.send(TIMEOUT, |_| request.clone()).await.ok()?;
     let topic = response.topics.pop()?;
     match topic.error_code {
         // A negative value means that the broker has left the operations out.

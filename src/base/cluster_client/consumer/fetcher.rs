@@ -31,7 +31,6 @@ use kavka_protocol::messages::fetch_response::PartitionData;
 use kavka_protocol::messages::{FetchRequest, FetchResponse};
 use kavka_protocol::{ErrorCode, Request};
 
-const ANY_VERSION: i16 = i16::MAX;
 /// No fetch begins while this much waits to be read. Each leader can add one response to it.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
 /// The consumer fails after this many UNKNOWN_LEADER_EPOCH in a row. Each is followed by a pause and a
@@ -126,7 +125,7 @@ pub(super) async fn send_to_broker<R: Request>(
         None => cluster.connect(Route::Node(broker)).await?,
     };
     let timeout = cluster.settings().request_timeout + milliseconds(wait_ms);
-    let response = peer.call(ANY_VERSION, timeout, build).await?;
+    let response = peer.send(timeout, build).await?;
     *kept = Some(peer);
     Ok(response)
 }

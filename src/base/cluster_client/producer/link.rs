@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::sender::Event;
 use crate::ClusterError;
-use kavka_client::{Address, ClientError, Connector, InFlight, PeerError, Pipeline};
+use kavka_client::{Address, ClientError, Connector, InFlight, Pipeline};
 use kavka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kavka_protocol::messages::{ApiVersionsRequest, ProduceRequest, TopicName};
 
@@ -63,16 +63,15 @@ impl Link {
     pub(super) async fn run(self, mut shipments: mpsc::Receiver<Shipment>) {
         let error = match self.serve(&mut shipments).await {
             Ok(()) => return,
-            Err(PeerError {
-                error: ClientError::TimedOut,
-                ..
-            }) => ClusterError::Unanswered(format!("no answer came from {}", self.address)),
+            Err(ClientError::TimedOut) => {
+                ClusterError::Unanswered(format!("no answer came from {}", self.address))
+            }
             Err(error) => error.into(),
         };
         self.report(Event::Disconnected(self.broker, error)).await;
     }
 
-    async fn serve(&self, shipments: &mut mpsc::Receiver<Shipment>) -> Result<(), PeerError> {
+    async fn serve(&self, shipments: &mut mpsc::Receiver<Shipment>) -> Result<(), ClientError> {
         let mut session = self.connect().await?;
         self.report(Event::Connected(self.broker)).await;
         loop {
@@ -111,7 +110,7 @@ impl Link {
         }
     }
 
-    async fn connect(&self) -> Result<Session, PeerError> {
+    async fn connect(&self) -> Result<Session, ClientError> {
         let peer = self.connector.peer(self.address.clone());
         Ok(Session {
             pipeline: peer.into_pipeline(self.timeout).await?,

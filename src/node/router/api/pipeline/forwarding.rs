@@ -11,11 +11,11 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::time::Instant;
 
-use crate::{ApiError, RequestContext};
+use crate::RequestContext;
 use kavka_client::{Backoff, ClientError, ControllerChannel};
 use kavka_protocol::messages::{EnvelopeRequest, RequestHeader, ResponseHeader};
 use kavka_protocol::records::principal::default_principal_data::DefaultPrincipalData;
-use kavka_protocol::{ApiKey, Decodable, Encodable, ErrorCode, Request};
+use kavka_protocol::{ApiError, ApiKey, Decodable, Encodable, ErrorCode, Request};
 use kavka_security::Principal;
 use kavka_telemetry::{debug, warn};
 
@@ -135,8 +135,11 @@ async fn deliver(
                 }
             },
             Err(error) if error.is_retriable() => {
-                use ClientError::{Connect, Login, NoController};
-                let was_sent = !matches!(error, Connect { .. } | Login { .. } | NoController);
+                use ClientError::{Connect, HandshakeFailed, Login, NoController};
+                let was_sent = !matches!(
+                    error,
+                    Connect { .. } | HandshakeFailed { .. } | Login { .. } | NoController
+                );
                 was_resent.fetch_or(was_sent, Ordering::Relaxed);
                 debug!(%error, "a request is forwarded again");
             }
