@@ -8,12 +8,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kavka::io::clock::{Clock, SystemClock};
-use kavka::io::disk::SystemDisk;
-use kavka::log::{
-    AppendOrigin, FetchIsolation, LogConfig, LogManager, LogManagerConfig, TopicPartition, UnifiedLog,
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
+use kavka_io::clock::{Clock, SystemClock};
+use kavka_io::disk::SystemDisk;
+use kavka_log::{
+    AppendOrigin, FetchIsolation, LogError, LogManager, LogManagerConfig, LogStanding, UnifiedLog,
 };
-use kavka::record::{BatchBuilder, BatchOptions};
+use kavka_record::effort::Allowance;
+use kavka_record::{BatchBuilder, BatchOptions};
 
 /// A partition is begun anew after so much, so that page cache and disk are not what is measured.
 const LOG_BYTES_MAX: u64 = 512 * 1024 * 1024;
@@ -27,6 +30,18 @@ fn batch(count: usize, value_size: usize, now_ms: i64) -> Bytes {
     builder.build().unwrap_or_default()
 }
 
+/// Takes the steps that a partition takes for a producer's batch.
+fn append(log: &UnifiedLog, records: &Bytes, now_ms: i64) -> Result<(), LogError> {
+    let batch = log.validate(
+        records.clone(),
+        AppendOrigin::Client,
+        now_ms,
+        &Allowance::unlimited(),
+    );
+    log.append_validated(batch, 0, now_ms, &Default::default())?;
+    log.flush_if_due()
+}
+
 fn measure_append(name: &str, log: &UnifiedLog, records: &Bytes, clock: &dyn Clock) {
     let start = Instant::now();
     let mut appends = 0u32;
@@ -34,7 +49,7 @@ fn measure_append(name: &str, log: &UnifiedLog, records: &Bytes, clock: &dyn Clo
     while start.elapsed() < Duration::from_secs(2) {
         let begin = Instant::now();
         for _ in 0..64 {
-            let appended = log.append_as_leader(records, 0, AppendOrigin::Client, clock.now_ms());
+            let appended = append(log, records, clock.now_ms());
             assert!(appended.is_ok(), "{appended:?}");
             log.update_high_watermark(log.log_end_offset());
         }
@@ -75,7 +90,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let clock = Arc::new(SystemClock::new());
     let config = LogManagerConfig::new(vec![dir.path().to_path_buf()]);
     let manager = LogManager::open(config, Arc::new(SystemDisk::new()), clock.clone())?;
-    manager.load_logs(&|_| LogConfig::default(), &|_| false)?;
+    manager.load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)?;
     let log_config = LogConfig {
         file_delete_delay_ms: 0,
         ..LogConfig::default()
@@ -90,12 +105,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             &TopicPartition::new("bench", index as i32),
             None,
             log_config.clone(),
+            None,
         )?;
         let records = batch(count, size, clock.now_ms());
         measure_append(&format!("append, {name}"), &log, &records, &*clock);
-        manager.run_deletion(clock.monotonic_ms());
+        log.log_dir().run_deletions(clock.monotonic_ms());
         for _ in 0..500 {
-            log.append_as_leader(&records, 0, AppendOrigin::Client, clock.now_ms())?;
+            append(&log, &records, clock.now_ms())?;
         }
         log.update_high_watermark(log.log_end_offset());
         measure_read(&format!("find and slice 1 MiB, {name}"), &log, 1 << 20);

@@ -7,9 +7,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kavka::log::TopicPartition;
-use kavka::log::validator::{AppendOrigin, ValidatorConfig, validate};
-use kavka::record::{BatchBuilder, BatchOptions, Compression, TimestampType, crc_is_valid, records_of};
+use kavka_concepts::TopicPartition;
+use kavka_log::AppendOrigin;
+use kavka_log::validator::{ValidatorConfig, validate};
+use kavka_record::compression::Compression;
+use kavka_record::effort::Allowance;
+use kavka_record::{BatchBuilder, BatchOptions, TimestampType, crc_is_valid, records_of};
 
 const NOW_MS: i64 = 1_700_000_000_000;
 
@@ -71,7 +74,15 @@ fn main() {
             let batch = batch(compression, count, value_size);
             let name = format!("validate {count} x {value_size} B {compression}");
             measure(&name, count * value_size, || {
-                validate(black_box(&batch), 100, &config, NOW_MS, AppendOrigin::Client).is_ok()
+                validate(
+                    black_box(&batch),
+                    100,
+                    &config,
+                    NOW_MS,
+                    AppendOrigin::Client,
+                    &Allowance::unlimited(),
+                )
+                .is_ok()
             });
         }
     }

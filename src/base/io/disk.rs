@@ -17,7 +17,6 @@ use rustix::fs::{FlockOperation, fcntl_lock};
 use super::{no_wait, platform};
 
 /// Other users must not read records, or the credentials in the metadata. The umask decides for the group.
-#[doc(hidden)]
 pub const DATA_DIR_MODE: u32 = 0o770;
 
 /// How a file is opened. Reads and writes are always positioned.
@@ -107,6 +106,8 @@ pub trait DiskLock: Send + Sync + Debug {
 pub struct DiskSpace {
     pub total_bytes: u64,
     pub usable_bytes: u64,
+    /// `None` if the file system has no fixed number of inodes, or does not tell.
+    pub usable_inodes: Option<u64>,
 }
 
 /// A file system.
@@ -136,10 +137,6 @@ pub trait Disk: Send + Sync + Debug + 'static {
     /// Measures the file system that holds `path`.
     fn space(&self, _path: &Path) -> io::Result<DiskSpace> {
         Err(io::ErrorKind::Unsupported.into())
-    }
-    /// `None` if the file system has no fixed number of inodes, or does not tell.
-    fn usable_inodes(&self, _path: &Path) -> Option<u64> {
-        None
     }
     /// Identifies the page cache. It changes whenever unsynced writes may have been lost.
     fn boot_id(&self) -> Option<String> {
@@ -452,12 +449,8 @@ impl Disk for SystemDisk {
         Ok(DiskSpace {
             total_bytes: found.f_frsize.saturating_mul(found.f_blocks),
             usable_bytes: found.f_frsize.saturating_mul(found.f_bavail),
+            usable_inodes: (found.f_files > 0).then_some(found.f_favail),
         })
-    }
-
-    fn usable_inodes(&self, path: &Path) -> Option<u64> {
-        let found = rustix::fs::statvfs(path).ok()?;
-        (found.f_files > 0).then_some(found.f_favail)
     }
 
     fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {

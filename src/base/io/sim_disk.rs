@@ -6,8 +6,6 @@
 //!
 //! A failed call changes nothing, except that a torn write leaves a part of its bytes. If a capacity is set,
 //! a write stops where the space ends.
-//!
-//! Only tests may name this module, so that the linker leaves it out of kavka's binary.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -796,11 +794,8 @@ impl Disk for SimDisk {
         Ok(DiskSpace {
             total_bytes,
             usable_bytes: total_bytes.saturating_sub(state.used()),
+            usable_inodes: state.usable_inodes(),
         })
-    }
-
-    fn usable_inodes(&self, _path: &Path) -> Option<u64> {
-        self.state.lock().usable_inodes()
     }
 
     fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {

@@ -18,6 +18,8 @@
 //! | background | retention, checkpoints, the cleaner, the scrub, log moves, heap trimming, key stores |
 
 use std::io;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, MutexGuard};
@@ -107,15 +109,31 @@ pub fn parallelism(wanted: usize) -> usize {
     if is_simulated() { 1 } else { wanted }
 }
 
-/// Calls `work` on up to `count` threads at once. This thread is one of them, so no other has to start.
-#[doc(hidden)]
-pub fn run_on_threads(count: usize, work: impl Fn() + Sync) {
-    std::thread::scope(|scope| {
-        for _ in 1..parallelism(count) {
-            let _ = std::thread::Builder::new().spawn_scoped(scope, &work);
+/// Calls `work` for every item on up to `threads` threads, and returns the results in the order of the items.
+/// This thread is one of them, so no other has to start.
+pub fn map_in_parallel<T: Sync, R: Send + Sync, F: Fn(&T) -> R + Sync>(
+    items: &[T],
+    threads: usize,
+    work: F,
+) -> impl Iterator<Item = R> + use<T, R, F> {
+    let results = Vec::from_iter(items.iter().map(|_| OnceLock::new()));
+    let next = AtomicUsize::new(0);
+    let take_items = || {
+        loop {
+            let index = next.fetch_add(1, Ordering::Relaxed);
+            let Some(item) = items.get(index) else {
+                return;
+            };
+            results[index].get_or_init(|| work(item));
         }
-        work();
+    };
+    std::thread::scope(|scope| {
+        for _ in 1..parallelism(threads.min(items.len())) {
+            let _ = std::thread::Builder::new().spawn_scoped(scope, take_items);
+        }
+        take_items();
     });
+    results.into_iter().filter_map(OnceLock::into_inner)
 }
 
 /// Waits for a signal from a thread that [`spawn`] has started. It may return early.
@@ -146,7 +164,6 @@ pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
 
 /// Says whether `work` may sync. Only the simulation checks that, and fails a run in which work that
 /// partitions share makes a sync. By default it allows syncs on threads and in jobs, but not in tasks.
-#[doc(hidden)]
 #[inline]
 pub fn allowing_syncs<T>(_are_allowed: bool, work: impl FnOnce() -> T) -> T {
     #[cfg(any(test, feature = "testing"))]

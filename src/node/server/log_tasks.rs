@@ -38,13 +38,13 @@ impl LogTasks {
         let intervals = BackgroundIntervals {
             initial_delay_ms: config.log_initial_task_delay_ms,
             retention_check_ms: config.log_retention_check_interval_ms,
+            producer_check_ms: config.producer_id_expiration_check_interval_ms.into(),
             flush_check_ms: config.log_flush_scheduler_interval_ms,
             recovery_point_checkpoint_ms: config.log_flush_offset_checkpoint_interval_ms.into(),
             log_start_offset_checkpoint_ms: config.log_flush_start_offset_checkpoint_interval_ms.into(),
             high_watermark_checkpoint_ms: config.replica_high_watermark_checkpoint_interval_ms,
         };
-        let producer_check_ms = config.producer_id_expiration_check_interval_ms.into();
-        if let Err(error) = log_manager.start_background_with(intervals, producer_check_ms) {
+        if let Err(error) = log_manager.start_background(intervals) {
             log_for_good(
                 || error!(%error, "could not start the thread of the logs: no retention, no checkpoints"),
             );

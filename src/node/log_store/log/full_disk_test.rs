@@ -11,7 +11,10 @@ use kavka_io::clock::MonotonicMs;
 
 use super::log_manager_test::{TestClock, batch, config_with, open_manager};
 use super::*;
+use crate::LogStanding;
 use crate::dirs::gap_mark::gap_mark_name;
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_io::disk::{Disk, SystemDisk};
 use kavka_io::sim_disk::{SimDisk, SimOperation};
 use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
@@ -46,8 +49,8 @@ fn open(disk: &Arc<SimDisk>, clock: &Arc<TestClock>) -> Result<Node, LogError> {
         disk.clone(),
         clock.clone(),
     )?;
-    manager.load_logs(&|_| config(), &|_| false)?;
-    let log = manager.get_or_create(&tp(), None, config())?;
+    manager.load_logs(&|_| config(), &|_| LogStanding::Assigned)?;
+    let log = manager.get_or_create(&tp(), None, config(), None)?;
     Ok(Node {
         disk: disk.clone(),
         clock: clock.clone(),
@@ -215,11 +218,13 @@ fn what_a_start_gave_up_for_the_metadata_log_is_not_taken_by_appends() {
             ..LogManagerConfig::new(vec![PathBuf::from("/d")])
         };
         let manager = LogManager::open(settings, disk.clone(), clock.clone()).unwrap();
-        manager.load_logs(&|_| config(), &|_| false).unwrap();
+        manager
+            .load_logs(&|_| config(), &|_| LogStanding::Assigned)
+            .unwrap();
         Node {
             disk: disk.clone(),
             clock: clock.clone(),
-            log: manager.get_or_create(&tp(), None, config()).unwrap(),
+            log: manager.get_or_create(&tp(), None, config(), None).unwrap(),
             manager,
         }
     };
@@ -273,7 +278,7 @@ fn deletion_needs_no_room_for_other_names() {
     assert!(node.is_online());
     assert!(!node.disk.exists(Path::new("/d/t-0")));
     node.disk.heal();
-    let log = node.manager.get_or_create(&tp(), None, config()).unwrap();
+    let log = node.manager.get_or_create(&tp(), None, config(), None).unwrap();
     assert_eq!(log.log_end_offset(), 0);
     node.manager.run_deletion(MonotonicMs::MAX);
     assert!(node.disk.exists(Path::new("/d/t-0")));
@@ -449,7 +454,7 @@ fn topic_that_is_made_on_a_full_disk_can_be_made_later() {
             .fail_from(SimOperation::AnyChange, allowed, io::ErrorKind::StorageFull);
         let made = node
             .manager
-            .get_or_create(&other, Some(uuid::Uuid::from_u128(3)), config());
+            .get_or_create(&other, Some(uuid::Uuid::from_u128(3)), config(), None);
         node.disk.heal();
         match made {
             Ok(_) => break,
@@ -459,7 +464,7 @@ fn topic_that_is_made_on_a_full_disk_can_be_made_later() {
     }
     let log = node
         .manager
-        .get_or_create(&other, Some(uuid::Uuid::from_u128(3)), config())
+        .get_or_create(&other, Some(uuid::Uuid::from_u128(3)), config(), None)
         .unwrap();
     assert_eq!(log.topic_id(), Some(uuid::Uuid::from_u128(3)));
     node.clock.advance(1_000);
@@ -667,8 +672,12 @@ fn room_that_is_set_aside_comes_back_when_the_dir_is_full_and_when_the_log_is_id
     let clock = TestClock::at(NOW);
     let dirs = [dir.path().to_path_buf()];
     let manager = open_manager(Arc::new(SystemDisk::new()), clock.clone(), &dirs);
-    manager.load_logs(&|_| config_with(&[]), &|_| false).unwrap();
-    let log = manager.get_or_create(&tp(), None, config_with(&[])).unwrap();
+    manager
+        .load_logs(&|_| config_with(&[]), &|_| LogStanding::Assigned)
+        .unwrap();
+    let log = manager
+        .get_or_create(&tp(), None, config_with(&[]), None)
+        .unwrap();
     let append = || {
         log.append_as_leader(&batch(10, 9_000, NOW), 0, AppendOrigin::Client, NOW)
             .map(|info| info.last_offset)
@@ -715,8 +724,12 @@ fn file_that_is_only_recovered_stays_as_old_as_it_is() {
     let dir = tempfile::tempdir().unwrap();
     let dirs = [dir.path().to_path_buf()];
     let manager = open_manager(Arc::new(SystemDisk::new()), TestClock::at(NOW), &dirs);
-    manager.load_logs(&|_| config_with(&[]), &|_| false).unwrap();
-    let log = manager.get_or_create(&tp(), None, config_with(&[])).unwrap();
+    manager
+        .load_logs(&|_| config_with(&[]), &|_| LogStanding::Assigned)
+        .unwrap();
+    let log = manager
+        .get_or_create(&tp(), None, config_with(&[]), None)
+        .unwrap();
     let segment = log.active_segment();
     for _ in 0..2 {
         segment.set_modified_ms(1_000_000).unwrap();

@@ -10,6 +10,8 @@ use serde_json::Value;
 
 use super::log_manager_test::{TestClock, kafka_config, open_manager};
 use super::*;
+use crate::LogStanding;
+use kavka_concepts::TopicPartition;
 use kavka_io::disk::SystemDisk;
 use kavka_record::{Batches, records_of};
 
@@ -44,7 +46,9 @@ fn open(name: &str) -> Opened {
     copy_dir(&golden(name).join("data"), &data);
     let clock = TestClock::at(1_795_966_500_000);
     let manager = open_manager(Arc::new(SystemDisk::new()), clock, std::slice::from_ref(&data));
-    manager.load_logs(&|_| kafka_config(|_| {}), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| kafka_config(|_| {}), &|_| LogStanding::Assigned)
+        .unwrap();
     Opened {
         _dir: dir,
         data,
@@ -358,7 +362,7 @@ fn indexes_built_anew_are_kafkas_byte_by_byte() {
                 );
             })
         };
-        manager.load_logs(&config_of, &|_| false).unwrap();
+        manager.load_logs(&config_of, &|_| LogStanding::Assigned).unwrap();
         assert!(originals.len() >= 6, "{name}: {}", originals.len());
         for (path, original) in originals {
             let extension = path.extension().unwrap().to_str().unwrap();
@@ -426,7 +430,7 @@ fn logs_of_old_formats_open_are_read_and_searched_and_get_new_indexes() {
         let manager = open_manager(Arc::new(SystemDisk::new()), clock, std::slice::from_ref(&data));
         let config_of =
             |_: &str| kafka_config(|config| drop(config.insert("index.interval.bytes".into(), "64".into())));
-        manager.load_logs(&config_of, &|_| false).unwrap();
+        manager.load_logs(&config_of, &|_| LogStanding::Assigned).unwrap();
         let opened = Opened {
             _dir: dir,
             data,

@@ -11,6 +11,9 @@ use super::checkpoint::{
     CLEAN_SHUTDOWN, HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT, RECOVERY_POINT_CHECKPOINT,
 };
 use super::*;
+use crate::LogStanding;
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::disk::{Disk, SystemDisk};
 use kavka_io::sim_disk::{SimDisk, SimOperation};
@@ -99,7 +102,9 @@ fn dirs(names: &[&str]) -> Vec<PathBuf> {
 }
 
 fn load(manager: &LogManager) {
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
 }
 
 const NOW: i64 = 1_700_000_000_000;
@@ -121,7 +126,7 @@ fn restart_after_clean_shutdown_finds_log_epoch_id_and_high_watermark_without_re
     load(&manager);
     assert_eq!(manager.previous_broker_epoch(), -1);
     let log = manager
-        .get_or_create(&tp(), Some(id), LogConfig::default())
+        .get_or_create(&tp(), Some(id), LogConfig::default(), None)
         .unwrap();
     append(&log, 5);
     append(&log, 3);
@@ -147,7 +152,7 @@ fn clean_shutdown_then_power_loss_keeps_all() {
         let manager = open_manager(disk.clone(), TestClock::at(NOW), &dirs(&["/d"]));
         load(&manager);
         let log = manager
-            .get_or_create(&tp(), Some(Uuid::from_u128(9)), LogConfig::default())
+            .get_or_create(&tp(), Some(Uuid::from_u128(9)), LogConfig::default(), None)
             .unwrap();
         append(&log, 5);
         manager.shutdown(1).unwrap();
@@ -180,7 +185,9 @@ fn async_delete_renames_at_once_and_removes_after_the_delay() {
     let clock = TestClock::at(NOW);
     let manager = open_manager(disk.clone(), clock.clone(), &dirs(&["/d"]));
     load(&manager);
-    let log = manager.get_or_create(&tp(), None, LogConfig::default()).unwrap();
+    let log = manager
+        .get_or_create(&tp(), None, LogConfig::default(), None)
+        .unwrap();
     append(&log, 5);
     manager.async_delete(&tp()).unwrap();
     assert!(manager.get(&tp()).is_none());
@@ -201,7 +208,9 @@ fn async_delete_renames_at_once_and_removes_after_the_delay() {
     assert_eq!(manager.run_deletion(due), None);
     assert!(!disk.exists(&log.dir()));
     // The name is free for a new log that starts at nothing.
-    let again = manager.get_or_create(&tp(), None, LogConfig::default()).unwrap();
+    let again = manager
+        .get_or_create(&tp(), None, LogConfig::default(), None)
+        .unwrap();
     assert_eq!(again.log_end_offset(), 0);
 }
 
@@ -211,7 +220,12 @@ fn get_or_create_goes_to_the_dir_with_the_fewest_logs() {
     load(&manager);
     for partition in 0..4 {
         manager
-            .get_or_create(&TopicPartition::new("t", partition), None, LogConfig::default())
+            .get_or_create(
+                &TopicPartition::new("t", partition),
+                None,
+                LogConfig::default(),
+                None,
+            )
             .unwrap();
     }
     let in_a = manager
@@ -233,11 +247,11 @@ fn write_error_takes_its_dir_offline_alone_and_tells_once() {
     let manager = LogManager::open(config, disk.clone(), TestClock::at(NOW)).unwrap();
     load(&manager);
     let bad = manager
-        .get_or_create_in(&tp(), None, LogConfig::default(), Some(Path::new("/a")))
+        .get_or_create(&tp(), None, LogConfig::default(), Some(Path::new("/a")))
         .unwrap();
     let other = TopicPartition::new("u", 0);
     let good = manager
-        .get_or_create_in(&other, None, LogConfig::default(), Some(Path::new("/b")))
+        .get_or_create(&other, None, LogConfig::default(), Some(Path::new("/b")))
         .unwrap();
     append(&bad, 1);
     disk.fail_nth(SimOperation::Write, 0, std::io::ErrorKind::Other);
@@ -269,13 +283,18 @@ fn stray_log_is_renamed_and_not_served() {
     let manager = open_manager(disk.clone(), TestClock::at(NOW), &dirs(&["/d"]));
     load(&manager);
     append(
-        &manager.get_or_create(&tp(), None, LogConfig::default()).unwrap(),
+        &manager
+            .get_or_create(&tp(), None, LogConfig::default(), None)
+            .unwrap(),
         1,
     );
     manager.shutdown(1).unwrap();
     let manager = open_manager(disk.clone(), TestClock::at(NOW), &dirs(&["/d"]));
     manager
-        .load_logs(&|_| LogConfig::default(), &|log| log.topic_id().is_none())
+        .load_logs(&|_| LogConfig::default(), &|log| match log.topic_id() {
+            Some(_) => LogStanding::Assigned,
+            None => LogStanding::Unknown,
+        })
         .unwrap();
     assert!(manager.get(&tp()).is_none());
     let names = disk.list(Path::new("/d")).unwrap();
@@ -294,7 +313,9 @@ fn stray_log_is_renamed_and_not_served() {
 
 /// A log that is made now has all of its ten records after a kill.
 fn assert_made_anew_from_nothing(manager: LogManager, disk: &Arc<SimDisk>) {
-    let log = manager.get_or_create(&tp(), None, LogConfig::default()).unwrap();
+    let log = manager
+        .get_or_create(&tp(), None, LogConfig::default(), None)
+        .unwrap();
     append(&log, 10);
     drop(manager);
     disk.crash_process();
@@ -311,14 +332,18 @@ fn log_made_by_the_name_of_a_stray_begins_with_nothing_of_its_checkpoints() {
     let open = || open_manager(disk.clone(), TestClock::at(NOW), &dirs(&["/d"]));
     let manager = open();
     load(&manager);
-    let log = manager.get_or_create(&tp(), None, LogConfig::default()).unwrap();
+    let log = manager
+        .get_or_create(&tp(), None, LogConfig::default(), None)
+        .unwrap();
     append(&log, 20);
     log.maybe_increment_log_start_offset(15).unwrap();
     manager.shutdown(1).unwrap();
     drop(manager);
 
     let manager = open();
-    manager.load_logs(&|_| LogConfig::default(), &|_| true).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Unknown)
+        .unwrap();
     assert_made_anew_from_nothing(manager, &disk);
 }
 
@@ -328,7 +353,9 @@ fn kill_between_a_deletion_and_the_checkpoints_leaves_nothing_to_the_next_log_of
     let open = || open_manager(disk.clone(), TestClock::at(NOW), &dirs(&["/d"]));
     let manager = open();
     load(&manager);
-    let log = manager.get_or_create(&tp(), None, LogConfig::default()).unwrap();
+    let log = manager
+        .get_or_create(&tp(), None, LogConfig::default(), None)
+        .unwrap();
     append(&log, 20);
     log.maybe_increment_log_start_offset(15).unwrap();
     manager.checkpoint_log_start_offsets().unwrap();
@@ -351,11 +378,15 @@ fn log_made_by_the_name_of_a_deleted_one_begins_without_its_high_watermark() {
     let open = || open_manager(disk.clone(), TestClock::at(NOW), &dirs(&["/d"]));
     let manager = open();
     load(&manager);
-    let log = manager.get_or_create(&tp(), None, LogConfig::default()).unwrap();
+    let log = manager
+        .get_or_create(&tp(), None, LogConfig::default(), None)
+        .unwrap();
     append(&log, 20);
     manager.checkpoint_high_watermarks().unwrap();
     manager.async_delete(&tp()).unwrap();
-    let log = manager.get_or_create(&tp(), None, LogConfig::default()).unwrap();
+    let log = manager
+        .get_or_create(&tp(), None, LogConfig::default(), None)
+        .unwrap();
     log.append_as_leader(&batch(10, 10, NOW), 0, AppendOrigin::Client, NOW)
         .unwrap();
     drop((log, manager));
@@ -375,7 +406,7 @@ fn the_same_partition_in_two_dirs_is_refused() {
     }
     let manager = open_manager(disk, TestClock::at(NOW), &dirs(&["/a", "/b"]));
     let error = manager
-        .load_logs(&|_| LogConfig::default(), &|_| false)
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
         .unwrap_err();
     assert!(
         error.to_string().starts_with("Duplicate log directories for t-0"),
@@ -388,7 +419,9 @@ fn kill_without_shutdown_recovers_from_the_checkpointed_recovery_point() {
     let disk = Arc::new(SimDisk::new());
     let manager = open_manager(disk.clone(), TestClock::at(NOW), &dirs(&["/d"]));
     load(&manager);
-    let log = manager.get_or_create(&tp(), None, LogConfig::default()).unwrap();
+    let log = manager
+        .get_or_create(&tp(), None, LogConfig::default(), None)
+        .unwrap();
     append(&log, 5);
     log.flush().unwrap();
     manager.checkpoint_recovery_points().unwrap();
@@ -445,9 +478,11 @@ fn checkpoints_written_at_the_same_time_do_not_take_the_directory_offline() {
     let dir = tempfile::tempdir().unwrap();
     let dirs = [dir.path().to_path_buf()];
     let manager = open_manager(Arc::new(SystemDisk::new()), TestClock::at(NOW), &dirs);
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
     let log = manager
-        .get_or_create(&TopicPartition::new("t", 0), None, LogConfig::default())
+        .get_or_create(&TopicPartition::new("t", 0), None, LogConfig::default(), None)
         .unwrap();
     std::thread::scope(|scope| {
         for _ in 0..4 {
@@ -481,7 +516,9 @@ fn checkpoint_that_waits_for_another_knows_what_was_made_meanwhile() {
             }
             writer
         });
-        manager.get_or_create(&tp(), None, LogConfig::default()).unwrap();
+        manager
+            .get_or_create(&tp(), None, LogConfig::default(), None)
+            .unwrap();
         disk.release();
         for writer in writers {
             writer.join().unwrap().unwrap();
@@ -520,13 +557,13 @@ impl LoadingWhenToldToEnd {
         load(&manager);
         let quick = TopicPartition::new("quick", 0);
         let log = manager
-            .get_or_create_in(&quick, None, LogConfig::default(), Some(Path::new("/a")))
+            .get_or_create(&quick, None, LogConfig::default(), Some(Path::new("/a")))
             .unwrap();
         append(&log, 5);
         log.maybe_increment_log_start_offset(3).unwrap();
         for partition in 0..count {
             let slow = TopicPartition::new("slow", partition);
-            let log = manager.get_or_create_in(&slow, None, LogConfig::default(), Some(Path::new("/b")));
+            let log = manager.get_or_create(&slow, None, LogConfig::default(), Some(Path::new("/b")));
             append(&log.unwrap(), 5);
         }
         manager.checkpoint_recovery_points().unwrap();
@@ -564,7 +601,7 @@ impl LoadingWhenToldToEnd {
                             .unwrap()
                             .send(log.topic_partition().clone())
                             .ok();
-                        false
+                        LogStanding::Assigned
                     },
                 )
             });
@@ -600,7 +637,9 @@ fn shutdown_while_logs_load_leaves_the_checkpoints_and_no_mark_of_a_clean_end() 
         assert!(!ended.disk.exists(&Path::new(dir).join(CLEAN_SHUTDOWN)), "{dir}");
     }
     // Nor is anything loaded after the end.
-    let again = ended.manager.load_logs(&|_| LogConfig::default(), &|_| false);
+    let again = ended
+        .manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned);
     assert!(matches!(again, Err(LogError::ShuttingDown)), "{again:?}");
 }
 

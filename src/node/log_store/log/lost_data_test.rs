@@ -7,9 +7,11 @@ use std::sync::Arc;
 use super::dirs::gap_mark::gap_mark_name;
 use super::log_manager_test::{TestClock, batch, config_with};
 use crate::{
-    AppendOrigin, FetchIsolation, LogCleanerConfig, LogConfig, LogError, LogManager, LogManagerConfig,
-    TopicPartition, UnifiedLog,
+    AppendOrigin, FetchIsolation, LogCleanerConfig, LogError, LogManager, LogManagerConfig, LogStanding,
+    UnifiedLog,
 };
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_config::tiering::TierPolicy;
 use kavka_io::clock::Clock;
 use kavka_io::disk::{Disk, OpenMode};
@@ -42,9 +44,11 @@ impl TestNode {
             manager.set_tier_policies(Box::new(move |_| tiers));
         }
         let config = config_with(&[("index.interval.bytes", "300")]);
-        manager.load_logs(&|_| config.clone(), &|_| false).unwrap();
+        manager
+            .load_logs(&|_| config.clone(), &|_| LogStanding::Assigned)
+            .unwrap();
         let log = manager
-            .get_or_create(&TopicPartition::new("t", 0), None, config)
+            .get_or_create(&TopicPartition::new("t", 0), None, config, None)
             .unwrap();
         Self {
             disk,
@@ -91,7 +95,7 @@ impl TestNode {
     fn other_log(&self, partition: i32) -> Arc<UnifiedLog> {
         let partition = TopicPartition::new("other", partition);
         self.manager
-            .get_or_create(&partition, None, LogConfig::default())
+            .get_or_create(&partition, None, LogConfig::default(), None)
             .unwrap()
     }
 

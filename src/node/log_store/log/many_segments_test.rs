@@ -8,9 +8,10 @@ use std::{io, thread};
 use super::log_manager_test::{TestClock, batch, config_with, open_manager};
 use super::lost_data_test::{NOW, TestNode, file};
 use super::unified_log::SEGMENTS_A_STEP;
-use super::{
-    AppendOrigin, FetchIsolation, LogCleanerConfig, LogConfig, LogError, TopicPartition, UnifiedLog,
-};
+use super::{AppendOrigin, FetchIsolation, LogCleanerConfig, LogError, UnifiedLog};
+use crate::LogStanding;
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_io::sim_disk::{SimDisk, SimOperation};
 use kavka_io::stalling_disk::{StallingCall, StallingDisk};
 
@@ -30,8 +31,10 @@ fn during_rename<T: Send>(
 ) -> (Option<T>, Arc<UnifiedLog>) {
     let disk = StallingDisk::new(Arc::new(SimDisk::new()));
     let manager = open_manager(Arc::new(disk.clone()), TestClock::at(NOW), &[PathBuf::from("/d")]);
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
-    let log = manager.get_or_create(&TopicPartition::new("t", 0), None, LogConfig::default());
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
+    let log = manager.get_or_create(&TopicPartition::new("t", 0), None, LogConfig::default(), None);
     let log = log.unwrap();
     for _ in 0..SEGMENTS {
         log.roll().unwrap();

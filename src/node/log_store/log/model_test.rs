@@ -21,6 +21,9 @@ use bytes::Bytes;
 
 use super::log_manager_test::{TestClock, config_with, open_manager};
 use super::*;
+use crate::LogStanding;
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_io::clock::Clock;
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::{SimDisk, SimOperation};
@@ -88,8 +91,10 @@ fn tp() -> TopicPartition {
 
 fn open(disk: &Arc<SimDisk>, clock: &Arc<TestClock>, seed: u64) -> (LogManager, Arc<UnifiedLog>) {
     let manager = open_manager(disk.clone(), clock.clone(), &[PathBuf::from("/d")]);
-    manager.load_logs(&|_| config(seed), &|_| false).unwrap();
-    let log = manager.get_or_create(&tp(), None, config(seed)).unwrap();
+    manager
+        .load_logs(&|_| config(seed), &|_| LogStanding::Assigned)
+        .unwrap();
+    let log = manager.get_or_create(&tp(), None, config(seed), None).unwrap();
     (manager, log)
 }
 

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::log_manager_test::config_with;
 use super::lost_data_test::{NOW, TestNode, file};
-use crate::{AppendOrigin, LogCleanerConfig, TopicPartition};
+use crate::{AppendOrigin, LogCleanerConfig};
+use kavka_concepts::TopicPartition;
 use kavka_config::tiering::TierPolicy;
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::SimDisk;
@@ -129,7 +130,7 @@ fn retention_spares_the_metadata_that_is_needed() {
     let name = TopicPartition::new(REMOTE_LOG_METADATA_TOPIC, 0);
     let node = TestNode::start_with(Arc::default(), 100, None);
     let config = config_with(&[("retention.bytes", "0"), ("cleanup.policy", "compact,delete")]);
-    let log = node.manager.get_or_create(&name, None, config).unwrap();
+    let log = node.manager.get_or_create(&name, None, config, None).unwrap();
     assert!(!log.config().is_compacted());
     for _ in 0..3 {
         node.append(&log, 0).unwrap();

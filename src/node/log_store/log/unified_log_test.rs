@@ -1,14 +1,18 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::{LogError, LogStanding, TimestampAndOffset, UnifiedLog};
 use bytes::Bytes;
 use kavka_io::clock::MonotonicMs;
 
 use super::log_manager_test::{TestClock, batch, config_with, open_manager};
 use super::*;
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_io::sim_disk::SimDisk;
 use kavka_io::stalling_disk::{StallingCall, StallingDisk};
 use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
+use kavka_record::effort::Allowance;
 use kavka_record::{BatchBuilder, BatchOptions, Batches, records_of};
 
 const NOW: i64 = 1_700_000_000_000;
@@ -24,9 +28,11 @@ fn fixture(overrides: &[(&str, &str)]) -> Fixture {
     let disk = Arc::new(SimDisk::new());
     let clock = TestClock::at(NOW);
     let manager = open_manager(disk.clone(), clock.clone(), &[PathBuf::from("/d")]);
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
     let log = manager
-        .get_or_create(&TopicPartition::new("t", 0), None, config_with(overrides))
+        .get_or_create(&TopicPartition::new("t", 0), None, config_with(overrides), None)
         .unwrap();
     Fixture {
         disk,
@@ -344,7 +350,9 @@ fn aborted_transactions_are_told_to_read_committed_and_hold_it_while_open() {
         fixture.clock.clone(),
         &[PathBuf::from("/d")],
     );
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
     let log = manager.get(&TopicPartition::new("t", 0)).unwrap();
     log.update_high_watermark(9);
     assert_eq!(log.last_stable_offset(), 8);
@@ -494,7 +502,9 @@ fn delete_records_moves_the_start_within_a_segment_and_retention_takes_what_is_b
         fixture.clock.clone(),
         &[PathBuf::from("/d")],
     );
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
     assert_eq!(
         manager
             .get(&TopicPartition::new("t", 0))
@@ -549,6 +559,20 @@ fn follower_takes_batches_as_they_are_up_to_a_newer_epoch_or_the_cut_end() {
     let refused = follower.log.append_as_follower(&Bytes::from(damaged), 2);
     assert!(matches!(refused, Err(LogError::CorruptRecord { .. })));
     follower.log.check_invariants();
+}
+
+/// Shorthands for the tests of this crate, which limit no search and have no remote storage.
+impl UnifiedLog {
+    pub(crate) fn offset_for_timestamp(
+        &self,
+        timestamp: i64,
+    ) -> Result<Option<TimestampAndOffset>, LogError> {
+        self.search_by_time(Some(timestamp), &Allowance::unlimited(), &|_| false)
+    }
+
+    pub(crate) fn offset_of_max_timestamp(&self) -> Result<Option<TimestampAndOffset>, LogError> {
+        self.search_by_time(None, &Allowance::unlimited(), &|_| false)
+    }
 }
 
 #[test]
@@ -611,12 +635,15 @@ fn topic_id_is_written_once_and_another_is_refused() {
 fn one_sync_serves_all_appends_that_wait_for_it() {
     let disk = Arc::new(StallingDisk::new(Arc::new(SimDisk::new())));
     let manager = open_manager(disk.clone(), TestClock::at(NOW), &[PathBuf::from("/d")]);
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
     let log = manager
         .get_or_create(
             &TopicPartition::new("t", 0),
             None,
             config_with(&[("flush.messages", "1")]),
+            None,
         )
         .unwrap();
     let append = || {
@@ -657,10 +684,12 @@ fn segment_that_is_rolled_during_a_flush_is_recovered_until_its_indexes_are_dura
         let disk = Arc::new(StallingDisk::new(sim.clone()));
         let open = |disk: Arc<dyn kavka_io::disk::Disk>| {
             let manager = open_manager(disk, TestClock::at(NOW), &[PathBuf::from("/d")]);
-            manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+            manager
+                .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+                .unwrap();
             let config = LogConfig::default();
             let log = manager
-                .get_or_create(&TopicPartition::new("t", 0), None, config)
+                .get_or_create(&TopicPartition::new("t", 0), None, config, None)
                 .unwrap();
             (manager, log)
         };
@@ -706,9 +735,11 @@ fn segment_that_is_rolled_during_a_flush_is_recovered_until_its_indexes_are_dura
 fn flush_that_a_roll_overtook_leaves_the_rest_to_the_flush_of_the_roll() {
     let disk = Arc::new(StallingDisk::new(Arc::new(SimDisk::new())));
     let manager = open_manager(disk.clone(), TestClock::at(NOW), &[PathBuf::from("/d")]);
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
     let log = manager
-        .get_or_create(&TopicPartition::new("t", 0), None, LogConfig::default())
+        .get_or_create(&TopicPartition::new("t", 0), None, LogConfig::default(), None)
         .unwrap();
     log.append_as_leader(&batch(3, 10, NOW), 0, AppendOrigin::Client, NOW)
         .unwrap();
@@ -735,9 +766,11 @@ fn room_that_was_set_aside_for_a_segment_is_given_back_when_it_is_closed() {
     let dir = tempfile::tempdir().unwrap();
     let disk = Arc::new(kavka_io::disk::SystemDisk::new());
     let manager = open_manager(disk, TestClock::at(NOW), &[dir.path().to_path_buf()]);
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
     let log = manager
-        .get_or_create(&TopicPartition::new("t", 0), None, config_with(&[]))
+        .get_or_create(&TopicPartition::new("t", 0), None, config_with(&[]), None)
         .unwrap();
     let fill = |base_offset: i64| {
         for _ in 0..40 {
@@ -771,12 +804,14 @@ fn room_that_a_killed_run_had_set_aside_is_given_back_by_the_recovery() {
     let open = || {
         let disk = Arc::new(kavka_io::disk::SystemDisk::new());
         let manager = open_manager(disk, TestClock::at(NOW), &[dir.path().to_path_buf()]);
-        manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+        manager
+            .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+            .unwrap();
         manager
     };
     let manager = open();
     let log = manager
-        .get_or_create(&TopicPartition::new("t", 0), None, config_with(&[]))
+        .get_or_create(&TopicPartition::new("t", 0), None, config_with(&[]), None)
         .unwrap();
     for _ in 0..40 {
         log.append_as_leader(&batch(1, 100_000, NOW), 0, AppendOrigin::Client, NOW)
@@ -799,7 +834,7 @@ fn logs_with_equal_configurations_share_one() {
     let config = || config_with(&[("retention.ms", "5")]);
     let other = fixture
         .manager
-        .get_or_create(&TopicPartition::new("u", 0), None, config());
+        .get_or_create(&TopicPartition::new("u", 0), None, config(), None);
     let other = other.unwrap();
     assert!(Arc::ptr_eq(&fixture.log.config(), &other.config()));
     other.update_config(LogConfig::default());

@@ -10,21 +10,19 @@ use std::fmt;
 
 use bytes::{Bytes, BytesMut};
 
-pub use crate::AppendOrigin;
-use crate::TopicPartition;
+use crate::AppendOrigin;
+use kavka_concepts::TopicPartition;
 use kavka_record::checksum::batch_crc;
+use kavka_record::compression::Compression;
 use kavka_record::decompress::InflatedReader;
 use kavka_record::effort::{Allowance, EffortMeter};
 use kavka_record::reader::RecordReader;
-use kavka_record::record::{RecordShape, record_timestamp, walk_inflated, walk_payload};
-use kavka_record::record_batch::{
-    COMPRESSION_CODEC_MASK, CONTROL_MASK, CRC_OFFSET, DELETE_HORIZON_MASK, TIMESTAMP_TYPE_MASK,
-    TRANSACTIONAL_MASK,
-};
 use kavka_record::writer::{BatchWriter, Written};
 use kavka_record::{
-    BatchHeader, BatchOptions, Batches, Compression, InvalidRecord, NO_TIMESTAMP, RECORD_BATCH_OVERHEAD,
-    RecordError, TimestampType, crc_is_valid,
+    BatchHeader, BatchOptions, Batches, COMPRESSION_CODEC_MASK, CONTROL_MASK, CRC_OFFSET,
+    DELETE_HORIZON_MASK, InvalidRecord, NO_TIMESTAMP, RECORD_BATCH_OVERHEAD, RecordError, RecordShape,
+    TIMESTAMP_TYPE_MASK, TRANSACTIONAL_MASK, TimestampType, crc_is_valid, record_timestamp, walk_inflated,
+    walk_payload,
 };
 
 /// An error names at most this many refused records. A compressed batch can hold far more.
@@ -167,27 +165,10 @@ impl From<RecordError> for ValidationError {
     }
 }
 
-/// Checks the records of one append and assigns offsets from `first_offset` on.
+/// Checks the records of one append and assigns offsets from `first_offset` on. It fails when it has used
+/// the work or the memory that `allowance` grants. The caller can then try again on a thread where long work
+/// does no harm.
 pub fn validate(
-    records: &Bytes,
-    first_offset: i64,
-    config: &ValidatorConfig,
-    now_ms: i64,
-    origin: AppendOrigin,
-) -> Result<ValidatedRecords, ValidationError> {
-    validate_within(
-        records,
-        first_offset,
-        config,
-        now_ms,
-        origin,
-        &Allowance::unlimited(),
-    )
-}
-
-/// Like [`validate`], but fails when it has used the work or the memory that `allowance` grants. The caller
-/// can then try again on a thread where long work does no harm.
-pub(crate) fn validate_within(
     records: &Bytes,
     first_offset: i64,
     config: &ValidatorConfig,
@@ -295,7 +276,7 @@ fn single_batch_of(
     Ok((header, batch))
 }
 
-/// Checks a batch's epoch, base offset, size, checksum and codec.
+/// Checks a batch's base offset, size, checksum and codec.
 fn check_batch(
     header: &BatchHeader,
     batch: &[u8],
@@ -303,12 +284,6 @@ fn check_batch(
     origin: AppendOrigin,
 ) -> Result<(), ValidationError> {
     let partition = &config.topic_partition;
-    if origin == AppendOrigin::RaftLeader && header.partition_leader_epoch != config.partition_leader_epoch {
-        return Err(ValidationError::invalid_record(format!(
-            "Append from Raft leader did not set the batch epoch correctly, expected {} but the batch has {}",
-            config.partition_leader_epoch, header.partition_leader_epoch
-        )));
-    }
     if header.magic >= 2 && origin == AppendOrigin::Client && header.base_offset != 0 {
         return Err(ValidationError::invalid_record(format!(
             "The baseOffset of the record batch in the append to {partition} should be 0, but it is {}",

@@ -8,9 +8,10 @@ use serde_json::Value;
 
 use super::*;
 use kavka_record::decompress::kept_size;
-use kavka_record::record_batch::ATTRIBUTES_OFFSET;
-use kavka_record::record_batch::{BASE_TIMESTAMP_OFFSET, MAX_TIMESTAMP_OFFSET};
-use kavka_record::{BatchBuilder, Record, records_of, test_support};
+use kavka_record::{
+    ATTRIBUTES_OFFSET, BASE_TIMESTAMP_OFFSET, BatchBuilder, MAX_TIMESTAMP_OFFSET, Record, records_of,
+    test_support,
+};
 
 const NOW: i64 = 1_700_000_000_000;
 
@@ -44,7 +45,14 @@ fn batch_of(compression: Compression, values: &[&[u8]]) -> Bytes {
 }
 
 fn client(records: &Bytes, config: &ValidatorConfig) -> Result<ValidatedRecords, ValidationError> {
-    validate(records, 100, config, NOW, AppendOrigin::Client)
+    validate(
+        records,
+        100,
+        config,
+        NOW,
+        AppendOrigin::Client,
+        &Allowance::unlimited(),
+    )
 }
 
 /// The bytes that a log writes.
@@ -227,7 +235,14 @@ fn check_accepted(vector: &Vector, validated: &ValidatedRecords) {
 fn vectors_of_kafkas_validator_get_the_same_answers() {
     let (mut accepted, mut refused) = (0, 0);
     for vector in vectors() {
-        match validate(&vector.records, 100, &vector.config, NOW, vector.origin) {
+        match validate(
+            &vector.records,
+            100,
+            &vector.config,
+            NOW,
+            vector.origin,
+            &Allowance::unlimited(),
+        ) {
             Ok(validated) => {
                 accepted += 1;
                 check_accepted(&vector, &validated);
@@ -279,7 +294,15 @@ fn offset_assigned_afterwards_gives_what_validating_with_it_gives() {
             compression,
             ..config()
         };
-        let mut validated = validate(&batch, 0, &config, NOW, AppendOrigin::Client).unwrap();
+        let mut validated = validate(
+            &batch,
+            0,
+            &config,
+            NOW,
+            AppendOrigin::Client,
+            &Allowance::unlimited(),
+        )
+        .unwrap();
         validated.assign_first_offset(100);
         let expected = client(&batch, &config).unwrap();
         assert_eq!(stored(&validated), stored(&expected));
@@ -320,7 +343,17 @@ fn base_offset_other_than_zero_from_a_client_is_refused() {
         error.to_string(),
         "The baseOffset of the record batch in the append to topic-3 should be 0, but it is 5"
     );
-    assert!(validate(&batch, 100, &config(), NOW, AppendOrigin::Coordinator).is_ok());
+    assert!(
+        validate(
+            &batch,
+            100,
+            &config(),
+            NOW,
+            AppendOrigin::Coordinator,
+            &Allowance::unlimited()
+        )
+        .is_ok()
+    );
 }
 
 #[test]
@@ -436,8 +469,8 @@ proptest! {
         let batch = with_crc([&header.encode()[..], &payload[..]].concat());
         for compression in [None, Some(Compression::ALL[target])] {
             let config = ValidatorConfig { compression, ..config() };
-            let _ = validate(&batch, 100, &config, NOW, AppendOrigin::Client);
-            let _ = validate(&batch, 100, &config, NOW, AppendOrigin::Coordinator);
+            let _ = validate(&batch, 100, &config, NOW, AppendOrigin::Client, &Allowance::unlimited());
+            let _ = validate(&batch, 100, &config, NOW, AppendOrigin::Coordinator, &Allowance::unlimited());
         }
     }
 
@@ -449,7 +482,7 @@ proptest! {
         let mut records = vector.records.to_vec();
         let at = ATTRIBUTES_OFFSET + at.index(records.len() - ATTRIBUTES_OFFSET);
         records[at] = byte;
-        let _ = validate(&with_crc(records), 100, &vector.config, NOW, vector.origin);
+        let _ = validate(&with_crc(records), 100, &vector.config, NOW, vector.origin, &Allowance::unlimited());
     }
 }
 

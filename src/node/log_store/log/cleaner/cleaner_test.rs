@@ -13,11 +13,13 @@ use crate::cleaner::throttle::THROTTLE_PIECE;
 use crate::dirs::gap_mark::gap_mark_name;
 use crate::dirs::inventory::inventory_name;
 use crate::log_manager_test::{TestClock, checkpoint_text, config_with, open_manager};
-use crate::{AppendOrigin, FetchIsolation, LogConfig, UnifiedLog};
+use crate::{AppendOrigin, FetchIsolation, LogStanding, UnifiedLog};
+use kavka_config::LogConfig;
 use kavka_io::clock::Clock;
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::{SimDisk, SimOperation};
-use kavka_record::{BatchBuilder, BatchOptions, Batches, Compression, records_of};
+use kavka_record::compression::Compression;
+use kavka_record::{BatchBuilder, BatchOptions, Batches, records_of};
 
 pub(crate) const NOW: i64 = 1_700_000_000_000;
 
@@ -47,8 +49,12 @@ pub(crate) fn fixture_at(now_ms: i64, overrides: &[(&str, &str)]) -> Fixture {
     let clock = TestClock::at(now_ms);
     disk.set_now_ms(now_ms);
     let manager = open_manager(disk.clone(), clock.clone(), &[PathBuf::from("/d")]);
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
-    let log = manager.get_or_create(&tp(), None, compacted(overrides)).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
+    let log = manager
+        .get_or_create(&tp(), None, compacted(overrides), None)
+        .unwrap();
     Fixture {
         disk,
         clock,
@@ -416,7 +422,9 @@ fn with_expired_marker(more: &[(&str, &str)]) -> Fixture {
 
 fn restarted(fixture: Fixture) -> (LogManager, Arc<UnifiedLog>) {
     let manager = open_manager(fixture.disk, fixture.clock, &[PathBuf::from("/d")]);
-    manager.load_logs(&|_| compacted(&[]), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| compacted(&[]), &|_| LogStanding::Assigned)
+        .unwrap();
     let log = manager.get(&tp()).unwrap();
     log.update_high_watermark(log.log_end_offset());
     (manager, log)
@@ -527,7 +535,7 @@ fn log_with_a_damaged_batch_is_left_alone_and_the_others_are_cleaned() {
     let other = TopicPartition::new("u", 0);
     let other = fixture
         .manager
-        .get_or_create(&other, None, compacted(&[]))
+        .get_or_create(&other, None, compacted(&[]), None)
         .unwrap();
     for log in [&fixture.log, &other] {
         for value in ["1", "2"] {
@@ -556,9 +564,11 @@ fn log_made_by_the_name_of_one_that_went_offline_is_cleaned() {
     let disk = Arc::new(SimDisk::new());
     let dirs = [PathBuf::from("/a"), PathBuf::from("/b")];
     let manager = open_manager(disk.clone(), TestClock::at(NOW), &dirs);
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
     let made_in = |dir: &str| {
-        let log = manager.get_or_create_in(&tp(), None, compacted(&[]), Some(Path::new(dir)));
+        let log = manager.get_or_create(&tp(), None, compacted(&[]), Some(Path::new(dir)));
         let log = log.unwrap();
         for value in ["1", "2"] {
             let batch = batch_of(BatchOptions::default(), NOW, &[("a", Some(value))]);
@@ -602,17 +612,17 @@ fn log_made_by_the_name_of_a_stray_is_cleaned_from_its_beginning() {
 
     // One start finds the stray, its passes write the other checkpoints; it is the next one where the log is
     // made.
-    for is_stray in [true, false] {
+    for standing in [LogStanding::Unknown, LogStanding::Assigned] {
         let manager = open_manager(disk.clone(), clock.clone(), &[PathBuf::from("/d")]);
-        manager.load_logs(&|_| compacted(&[]), &|_| is_stray).unwrap();
+        manager.load_logs(&|_| compacted(&[]), &|_| standing).unwrap();
         manager.checkpoint_recovery_points().unwrap();
         manager.checkpoint_log_start_offsets().unwrap();
-        if is_stray {
+        if standing == LogStanding::Unknown {
             drop(manager);
             disk.crash_process();
             continue;
         }
-        let log = manager.get_or_create(&tp(), None, compacted(&[])).unwrap();
+        let log = manager.get_or_create(&tp(), None, compacted(&[]), None).unwrap();
         let fixture = Fixture {
             disk: disk.clone(),
             clock: clock.clone(),
@@ -696,7 +706,9 @@ fn failure_at_any_call_of_a_cleaning_loses_no_record() {
                 fixture.disk.crash_process();
                 let dirs = [PathBuf::from("/d")];
                 let manager = open_manager(fixture.disk.clone(), fixture.clock.clone(), &dirs);
-                manager.load_logs(&|_| compacted(&[]), &|_| false).unwrap();
+                manager
+                    .load_logs(&|_| compacted(&[]), &|_| LogStanding::Assigned)
+                    .unwrap();
                 let log = manager.get(&tp()).unwrap();
                 log.update_high_watermark(log.log_end_offset());
                 (manager, log)
@@ -913,7 +925,7 @@ fn cleanings_take_as_long_as_their_common_rate_says() {
     let fixture = fixture_at(NOW, &[]);
     let other = fixture
         .manager
-        .get_or_create(&TopicPartition::new("u", 0), None, compacted(&[]))
+        .get_or_create(&TopicPartition::new("u", 0), None, compacted(&[]), None)
         .unwrap();
     for log in [&fixture.log, &other] {
         for index in 0..300 {
@@ -1074,7 +1086,9 @@ fn coordinators_topics_of_kafka_say_the_same_after_a_cleaning_and_a_restart() {
         let partition = TopicPartition::new(topic, partition.parse().unwrap());
         let open = || {
             let manager = open_manager(disk.clone(), clock.clone(), &[PathBuf::from("/d")]);
-            manager.load_logs(&|_| compacted(&[]), &|_| false).unwrap();
+            manager
+                .load_logs(&|_| compacted(&[]), &|_| LogStanding::Assigned)
+                .unwrap();
             let log = manager.get(&partition).unwrap();
             log.update_high_watermark(log.log_end_offset());
             (manager, log)

@@ -1,8 +1,9 @@
 use std::path::{Path, PathBuf};
 
 use super::*;
-use crate::LogConfig;
+use crate::LogStanding;
 use crate::log_manager_test::{TestClock, checkpoint_text, open_manager};
+use kavka_config::LogConfig;
 use kavka_io::sim_disk::SimDisk;
 use kavka_io::stalling_disk::{StallingCall, StallingDisk};
 
@@ -15,10 +16,12 @@ fn cleaning_that_ends_while_its_log_is_deleted_leaves_no_offset_to_the_next_of_t
         TestClock::at(1_700_000_000_000),
         &[PathBuf::from("/d")],
     );
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
     let made = |topic: &str| {
         let topic_partition = TopicPartition::new(topic, 0);
-        let log = manager.get_or_create(&topic_partition, None, LogConfig::default());
+        let log = manager.get_or_create(&topic_partition, None, LogConfig::default(), None);
         log.unwrap()
     };
     let (deleted, other) = (made("t"), made("other"));

@@ -29,7 +29,8 @@ use self::manager::LogCleanerManager;
 use self::offset_map::OffsetMap;
 use self::pass::{CleanError, CleanerPass, LogToClean, PassSettings, PassStats};
 use self::throttle::IoThrottle;
-use super::{LogManager, TopicPartition};
+use super::LogManager;
+use kavka_concepts::TopicPartition;
 use kavka_io::threads::{self, Thread, Worker};
 use kavka_telemetry::{debug, info, warn};
 
@@ -294,6 +295,7 @@ impl LogManager {
 
     /// Cleans all dirty logs on the calling thread, and returns the number of cleanings. Changed settings
     /// apply at once.
+    #[cfg(any(test, feature = "testing"))]
     pub fn clean_all(&self, config: &LogCleanerConfig) -> usize {
         for log in self.logs.load().values().filter(|log| log.may_be_compacted()) {
             log.confirm_retention();

@@ -19,13 +19,14 @@ use crate::dirs::gap_mark::gap_mark_name;
 use crate::dirs::inventory::inventory_name;
 use crate::dirs::start_note::start_note_name;
 use crate::log_manager_test::{TestClock, open_manager};
-use crate::{AppendOrigin, FetchIsolation, UnifiedLog};
+use crate::{AppendOrigin, FetchIsolation, LogStanding, UnifiedLog};
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::{SimDisk, SimOperation};
+use kavka_record::compression::Compression;
 use kavka_record::control_record::{
     ControlRecordType, EndTransactionMarker, control_batch, end_transaction_marker_of,
 };
-use kavka_record::{BatchBuilder, BatchHeader, BatchOptions, Batches, Compression, records_of};
+use kavka_record::{BatchBuilder, BatchHeader, BatchOptions, Batches, records_of};
 use kavka_test_support::seeds::run_seeds;
 
 const RETENTION_MS: i64 = 10_000;
@@ -63,8 +64,12 @@ fn open(disk: &Arc<SimDisk>, clock: &Arc<TestClock>) -> (LogManager, Arc<Unified
         ("internal.segment.bytes", "2000"),
     ];
     let manager = open_manager(disk.clone(), clock.clone(), &[PathBuf::from("/d")]);
-    manager.load_logs(&|_| compacted(&overrides), &|_| false).unwrap();
-    let log = manager.get_or_create(&tp(), None, compacted(&overrides)).unwrap();
+    manager
+        .load_logs(&|_| compacted(&overrides), &|_| LogStanding::Assigned)
+        .unwrap();
+    let log = manager
+        .get_or_create(&tp(), None, compacted(&overrides), None)
+        .unwrap();
     (manager, log)
 }
 

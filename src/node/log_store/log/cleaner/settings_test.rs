@@ -7,7 +7,8 @@ use std::time::Instant;
 use super::cleaner_test::{Fixture, NOW, batch_of, compacted, fixture_at, records};
 use super::*;
 use crate::log_manager_test::{TestClock, config_with, open_manager};
-use crate::{AppendOrigin, BackgroundIntervals, LogConfig, UnifiedLog};
+use crate::{AppendOrigin, BackgroundIntervals, LogStanding, UnifiedLog};
+use kavka_config::LogConfig;
 use kavka_io::clock::Clock;
 use kavka_io::sim_disk::SimDisk;
 use kavka_io::stalling_disk::{StallingCall, StallingDisk};
@@ -73,8 +74,12 @@ fn on_stalling_disk(config: &LogConfig) -> (StallingDisk, LogManager, Arc<Unifie
     );
     let open = || {
         let manager = open_manager(Arc::new(disk.clone()), TestClock::at(NOW), &["/d".into()]);
-        manager.load_logs(&|_| config.clone(), &|_| false).unwrap();
-        let log = manager.get_or_create(&partition, None, config.clone()).unwrap();
+        manager
+            .load_logs(&|_| config.clone(), &|_| LogStanding::Assigned)
+            .unwrap();
+        let log = manager
+            .get_or_create(&partition, None, config.clone(), None)
+            .unwrap();
         (manager, log)
     };
     let (manager, log) = open();
@@ -181,7 +186,7 @@ fn picks_beside(config: LogConfig) -> Vec<String> {
     let fixture = fixture_at(NOW, &[]);
     let other = fixture
         .manager
-        .get_or_create(&TopicPartition::new("u", 0), None, config)
+        .get_or_create(&TopicPartition::new("u", 0), None, config, None)
         .unwrap();
     fill(&other, 1);
     fixture.clean();
@@ -329,10 +334,12 @@ fn check_of_retention_does_not_chase_a_producer() {
 fn full_disk_does_not_pause_the_compaction_on_another() {
     let disk = Arc::new(SimDisk::new());
     let manager = open_manager(disk.clone(), TestClock::at(NOW), &["/a".into(), "/b".into()]);
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
     let logs = [0, 1].map(|index| {
         let log = manager
-            .get_or_create(&TopicPartition::new("t", index), None, compacted(&[]))
+            .get_or_create(&TopicPartition::new("t", index), None, compacted(&[]), None)
             .unwrap();
         fill(&log, 2);
         log.flush().unwrap();
@@ -492,7 +499,7 @@ fn cleaning_on_the_calling_thread_may_have_buffers_of_its_own() {
 fn changed_number_of_recovery_threads_closes_the_logs() {
     let (disk, manager, _log) = on_stalling_disk(&LogConfig::default());
     for index in 0..3 {
-        let log = manager.get_or_create(&TopicPartition::new("t", index), None, LogConfig::default());
+        let log = manager.get_or_create(&TopicPartition::new("t", index), None, LogConfig::default(), None);
         write(&log.unwrap(), NOW);
     }
     manager.set_recovery_threads(3);

@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 
 use super::partition_files::PartitionFiles;
 use crate::LogError;
-use kavka_io::disk::OpenMode;
 
 const PREFIX: &str = ".kavka_commit_epoch_";
 
@@ -22,21 +21,20 @@ impl PartitionFiles {
 
     /// The epoch is durable when this returns. It never falls.
     pub(crate) fn store_commit_epoch(&self, epoch: i32) -> Result<(), LogError> {
-        let (path, before) = (
-            |epoch| self.path(&format!("{PREFIX}{epoch}")),
-            self.commit_epoch(),
-        );
+        let (name, before) = (|epoch| format!("{PREFIX}{epoch}"), self.commit_epoch());
         if epoch <= before {
             return Ok(());
         }
-        let created = (self.dir).despite_rename(|| self.disk().open(&path(epoch), OpenMode::Create));
-        self.dir.mark_dirty();
-        created.map_err(|error| self.log_dir.write_failed(&path(epoch), "creating", error))?;
+        let created = self.create_empty(&name(epoch));
+        created.map_err(|error| {
+            self.log_dir
+                .write_failed(&self.path(&name(epoch)), "creating", error)
+        })?;
         self.sync_folder()?;
         self.commit_epoch.store(epoch, Ordering::Release);
         match before {
             0 => Ok(()),
-            _ => self.remove(&path(before)),
+            _ => self.remove(&self.path(&name(before))),
         }
     }
 

@@ -15,8 +15,9 @@ use super::context::LogContext;
 use super::deferred::Deletion;
 use super::open_file_cache::FileHandle;
 use super::unsynced::Unsynced;
+use crate::LogError;
 use crate::segment::LogSegment;
-use crate::{LogConfig, LogError};
+use kavka_config::LogConfig;
 use kavka_io::disk::{Disk, OpenMode, is_no_space};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -190,6 +191,13 @@ impl PartitionFiles {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             result => result.map_err(|error| self.log_dir.fail(path, "flushing", error)),
         }
+    }
+
+    /// Creates a file whose name is all that it says. That name is durable only after `sync_folder`.
+    pub(crate) fn create_empty(&self, name: &str) -> io::Result<()> {
+        let created = (self.dir).despite_rename(|| self.disk().open(&self.path(name), OpenMode::Create));
+        self.dir.mark_dirty();
+        created.map(drop)
     }
 
     /// Makes the file names in the folder durable.

@@ -34,6 +34,7 @@ fn reserve_scales_with_the_disk() {
         let space = DiskSpace {
             total_bytes,
             usable_bytes,
+            usable_inodes: None,
         };
         wanted_bytes(setting, space) >> 10
     };

@@ -57,12 +57,10 @@ impl LogDir {
             return self.fail(path, operation, source);
         }
         if !self.is_full() {
-            let shortage = self
-                .evident_shortage(self.measure())
-                .unwrap_or(match source.kind() {
-                    io::ErrorKind::QuotaExceeded => Shortage::Quota,
-                    _ => Shortage::Bytes,
-                });
+            let shortage = Self::evident_shortage(self.measure()).unwrap_or(match source.kind() {
+                io::ErrorKind::QuotaExceeded => Shortage::Quota,
+                _ => Shortage::Bytes,
+            });
             let lack = match shortage {
                 Shortage::Bytes => "no space left",
                 Shortage::Inodes => "no inodes left",
@@ -103,12 +101,12 @@ impl LogDir {
     }
 
     /// The shortage that the file system's own figures show, if any.
-    fn evident_shortage(&self, space: Option<DiskSpace>) -> Option<Shortage> {
+    fn evident_shortage(space: Option<DiskSpace>) -> Option<Shortage> {
         // Bytes come first, because some file systems make their inodes of free bytes.
         if space?.usable_bytes < REOPEN_BYTES {
             return Some(Shortage::Bytes);
         }
-        (self.disk.usable_inodes(&self.path)? < TRIAL_FILES).then_some(Shortage::Inodes)
+        (space?.usable_inodes? < TRIAL_FILES).then_some(Shortage::Inodes)
     }
 
     pub(super) fn measure(&self) -> Option<DiskSpace> {
@@ -142,7 +140,7 @@ impl LogDir {
 
     pub(super) fn mark_full_for_reserve(&self) {
         if !self.is_full() {
-            let shortage = self.evident_shortage(self.measure()).unwrap_or_default();
+            let shortage = Self::evident_shortage(self.measure()).unwrap_or_default();
             self.mark_full(shortage, "the remaining space is kept in reserve");
         }
     }
@@ -199,7 +197,7 @@ impl LogDir {
         let is_refused = self
             .run_trial(trial_bytes)
             .is_err_and(|error| is_no_space(&error));
-        is_refused.then(|| self.evident_shortage(space).unwrap_or(Shortage::Quota))
+        is_refused.then(|| Self::evident_shortage(space).unwrap_or(Shortage::Quota))
     }
 
     /// Spreads `bytes` over new files, and removes them again. The bytes are random, so that no file system

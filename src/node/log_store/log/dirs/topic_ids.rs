@@ -55,15 +55,6 @@ impl LogDir {
     }
 
     /// Must precede the creation of a log. `has_logs` says whether this directory has logs of a topic.
-    pub fn note_topic_id(
-        &self,
-        topic: &str,
-        id: Uuid,
-        has_logs: impl Fn(&str) -> bool,
-    ) -> Result<(), LogError> {
-        self.note_topic_ids(&[(topic, id)], has_logs)
-    }
-
     pub(crate) fn note_topic_ids(
         &self,
         topics: &[(&str, Uuid)],
@@ -163,13 +154,14 @@ mod topic_ids_test {
         disk.sync_dir(Path::new("/")).unwrap();
         let open = || LogDir::new(path, Arc::new(disk.clone()), Arc::new(|_, _| {}));
         let (dir, has_logs) = (open(), |topic: &str| !topic.starts_with("gone"));
-        dir.note_topic_id("lasting", Uuid::max(), has_logs).unwrap();
+        dir.note_topic_ids(&[("lasting", Uuid::max())], has_logs).unwrap();
         for round in 0..200 {
             let id = Uuid::from_u128(round);
-            dir.note_topic_id(&format!("gone-{round}"), id, has_logs).unwrap();
-            dir.note_topic_id("anew", id, has_logs).unwrap();
+            dir.note_topic_ids(&[(&format!("gone-{round}"), id)], has_logs)
+                .unwrap();
+            dir.note_topic_ids(&[("anew", id)], has_logs).unwrap();
             let syncs = disk.syncs();
-            dir.note_topic_id("anew", id, has_logs).unwrap();
+            dir.note_topic_ids(&[("anew", id)], has_logs).unwrap();
             assert_eq!(disk.syncs(), syncs);
             disk.lose_power(round as u64);
             assert_eq!(open().noted_topic_id("anew").unwrap(), Some(id));

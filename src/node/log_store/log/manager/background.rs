@@ -3,7 +3,7 @@
 //!
 //! Each log directory has its own thread, so a stalled disk delays no other. The thread sleeps until a task
 //! is due or a log has queued work in `dirs/deferred.rs`: a rolled segment to flush, an index to rebuild or
-//! files to remove. The public `run_*` methods do one task at once, for tests.
+//! files to remove. Tests can take the steps of `run_due` one at a time, at a time of their choice.
 
 use std::io;
 use std::sync::{Arc, Weak};
@@ -24,6 +24,8 @@ pub struct BackgroundIntervals {
     pub initial_delay_ms: i64,
     /// `log.retention.check.interval.ms`
     pub retention_check_ms: i64,
+    /// `producer.id.expiration.check.interval.ms`
+    pub producer_check_ms: i64,
     /// `log.flush.scheduler.interval.ms`
     pub flush_check_ms: i64,
     /// `log.flush.offset.checkpoint.interval.ms`
@@ -39,6 +41,7 @@ impl Default for BackgroundIntervals {
         Self {
             initial_delay_ms: 30_000,
             retention_check_ms: 300_000,
+            producer_check_ms: 600_000,
             flush_check_ms: i64::MAX,
             recovery_point_checkpoint_ms: 60_000,
             log_start_offset_checkpoint_ms: 60_000,
@@ -77,8 +80,8 @@ struct TaskSchedule {
 }
 
 impl TaskSchedule {
-    fn new(intervals: &BackgroundIntervals, producer_check_ms: i64, now_ms: MonotonicMs) -> Self {
-        let delay_ms = intervals.initial_delay_ms;
+    fn new(intervals: &BackgroundIntervals, now_ms: MonotonicMs) -> Self {
+        let (delay_ms, producer_check_ms) = (intervals.initial_delay_ms, intervals.producer_check_ms);
         let first_run_in = |wait_ms: i64, task: LogTask, interval_ms: i64| ScheduledTask {
             task,
             interval_ms,
@@ -177,24 +180,15 @@ impl Worker for DirWorker {
 }
 
 impl LogManager {
-    /// Starts the threads; `shutdown` ends them. Producers expire at the pace of the retention check.
+    /// Starts the threads; `shutdown` ends them.
     pub fn start_background(self: &Arc<Self>, intervals: BackgroundIntervals) -> io::Result<()> {
-        self.start_background_with(intervals, intervals.retention_check_ms)
-    }
-
-    /// `producer_check_ms` is `producer.id.expiration.check.interval.ms`.
-    pub fn start_background_with(
-        self: &Arc<Self>,
-        intervals: BackgroundIntervals,
-        producer_check_ms: i64,
-    ) -> io::Result<()> {
         self.logs.load().values().for_each(|log| log.announce_flush_ms());
         for dir in self.all_dirs() {
             let worker = DirWorker {
                 manager: Arc::downgrade(self),
                 managed: Arc::downgrade(&dir),
                 dir: Arc::clone(&dir.dir),
-                schedule: TaskSchedule::new(&intervals, producer_check_ms, self.context.clock.monotonic_ms()),
+                schedule: TaskSchedule::new(&intervals, self.context.clock.monotonic_ms()),
             };
             let thread = threads::spawn_worker("log-background", worker)?;
             self.background.lock().push(thread);
@@ -205,25 +199,19 @@ impl LogManager {
     /// Does the queued work and the tasks that are due. Returns the time of the next removal of files.
     fn run_due(&self, dir: &ManagedDir, schedule: &mut TaskSchedule) -> Option<MonotonicMs> {
         maintain_logs(&dir.dir, |log| schedule.plan_flush_of(log));
-        for task in schedule.take_due(self.context.clock.monotonic_ms()) {
+        let clock = &self.context.clock;
+        for task in schedule.take_due(clock.monotonic_ms()) {
             match task {
-                LogTask::Retention => {
-                    let logs = Vec::from_iter(self.logs_in(&dir.dir));
-                    let apply = |log: &UnifiedLog| self.apply_retention(log, self.context.clock.expiry_ms());
-                    side_by_side(&dir.dir, &logs, apply);
+                LogTask::Retention => self.apply_retention_in(dir, || clock.expiry_ms()),
+                LogTask::ProducerExpiration => self.expire_producers_in(dir, clock.expiry_ms()),
+                LogTask::Flush => {
+                    self.flush_in(dir, || clock.monotonic_ms(), |log| schedule.plan_flush_of(log))
                 }
-                LogTask::ProducerExpiration => self
-                    .logs_in(&dir.dir)
-                    .for_each(|log| log.remove_expired_producers(self.context.clock.expiry_ms())),
-                LogTask::Flush => self.logs_in(&dir.dir).for_each(|log| {
-                    flush_if_due(&log, self.context.clock.monotonic_ms());
-                    schedule.plan_flush_of(&log);
-                }),
                 // An error is dropped, because the directory has already logged that it is full or offline.
                 LogTask::Checkpoint(name) => _ = self.checkpoint_dir(dir, name),
             }
         }
-        let next_deletion_ms = dir.dir.run_deletions(self.context.clock.monotonic_ms());
+        let next_deletion_ms = dir.dir.run_deletions(clock.monotonic_ms());
         self.store_deleted_topics(dir);
         self.measure_space(dir);
         next_deletion_ms
@@ -235,35 +223,30 @@ impl LogManager {
         here.cloned().collect::<Vec<_>>().into_iter()
     }
 
-    /// Applies retention and expires producers.
-    pub fn run_retention(&self, now_ms: i64) {
-        for log in self.all_logs() {
-            self.apply_retention(&log, now_ms);
+    fn apply_retention_in(&self, dir: &ManagedDir, now_ms: impl Fn() -> i64 + Sync) {
+        let logs = Vec::from_iter(self.logs_in(&dir.dir));
+        side_by_side(&dir.dir, &logs, |log| self.apply_retention(log, now_ms()));
+    }
+
+    fn expire_producers_in(&self, dir: &ManagedDir, now_ms: i64) {
+        for log in self.logs_in(&dir.dir) {
             log.remove_expired_producers(now_ms);
         }
     }
 
     /// Flushes the logs whose `flush.ms` has passed.
-    pub fn run_flush(&self, now_ms: MonotonicMs) {
-        self.all_logs().iter().for_each(|log| flush_if_due(log, now_ms));
-    }
-
-    /// Flushes rolled segments and rebuilds unusable indexes.
-    pub fn run_roll_flushes(&self) {
-        self.all_dirs()
-            .iter()
-            .for_each(|dir| maintain_logs(&dir.dir, |_| {}));
-    }
-
-    /// Removes `-delete` folders and `.deleted` files that are due; returns when the next is due.
-    pub fn run_deletion(&self, now_ms: MonotonicMs) -> Option<MonotonicMs> {
-        let mut next_due = Vec::new();
-        for managed in self.all_dirs() {
-            if let Some(due_ms) = managed.dir.run_deletions(now_ms) {
-                next_due.push(due_ms);
+    fn flush_in(
+        &self,
+        dir: &ManagedDir,
+        now_ms: impl Fn() -> MonotonicMs,
+        mut plan_flush: impl FnMut(&UnifiedLog),
+    ) {
+        for log in self.logs_in(&dir.dir) {
+            if log.is_flush_due(now_ms()) {
+                warn_on_error(&log, "a flush", log.flush());
             }
+            plan_flush(&log);
         }
-        next_due.into_iter().min()
     }
 
     fn apply_retention(&self, log: &UnifiedLog, now_ms: i64) {
@@ -289,9 +272,32 @@ impl LogManager {
     }
 }
 
-fn flush_if_due(log: &UnifiedLog, now_ms: MonotonicMs) {
-    if log.is_flush_due(now_ms) {
-        warn_on_error(log, "a flush", log.flush());
+/// Each of these takes steps of `run_due` in all directories.
+#[cfg(any(test, feature = "testing"))]
+impl LogManager {
+    pub fn run_retention(&self, now_ms: i64) {
+        for dir in self.all_dirs() {
+            self.apply_retention_in(&dir, || now_ms);
+            self.expire_producers_in(&dir, now_ms);
+        }
+    }
+
+    pub fn run_flush(&self, now_ms: MonotonicMs) {
+        for dir in self.all_dirs() {
+            self.flush_in(&dir, || now_ms, |_| {});
+        }
+    }
+
+    pub fn run_roll_flushes(&self) {
+        for dir in self.all_dirs() {
+            maintain_logs(&dir.dir, |_| {});
+        }
+    }
+
+    /// Returns the time of the next removal of files.
+    pub fn run_deletion(&self, now_ms: MonotonicMs) -> Option<MonotonicMs> {
+        let dirs = self.all_dirs().into_iter();
+        dirs.filter_map(|dir| dir.dir.run_deletions(now_ms)).min()
     }
 }
 

@@ -4,7 +4,9 @@ use std::thread;
 use super::*;
 use crate::cleaner::manager::first_dirty_offset_of;
 use crate::log_manager_test::{TestClock, batch, config_with, open_manager};
-use crate::{AppendOrigin, LogConfig, TopicPartition};
+use crate::{AppendOrigin, LogStanding};
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::SimDisk;
@@ -15,12 +17,13 @@ fn passes_come_due_after_the_delay_and_their_interval_and_again() {
     let intervals = BackgroundIntervals {
         initial_delay_ms: 10,
         retention_check_ms: 100,
+        producer_check_ms: i64::MAX,
         flush_check_ms: i64::MAX,
         recovery_point_checkpoint_ms: 60,
         log_start_offset_checkpoint_ms: 60,
         high_watermark_checkpoint_ms: 1000,
     };
-    let mut schedule = TaskSchedule::new(&intervals, i64::MAX, MonotonicMs::at(1000));
+    let mut schedule = TaskSchedule::new(&intervals, MonotonicMs::at(1000));
     assert_eq!(schedule.next_ms(), MonotonicMs::at(1010));
     assert_eq!(schedule.take_due(MonotonicMs::at(1009)), []);
     assert_eq!(
@@ -61,13 +64,16 @@ fn assert_takes_a_minute(
     for jump_ms in [3_600_000, -3_600_000] {
         let (disk, clock) = (Arc::new(SimDisk::new()), TestClock::at(1_700_000_000_000));
         let manager = open_manager(disk.clone(), clock.clone(), &[PathBuf::from("/d")]);
-        manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+        manager
+            .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+            .unwrap();
         let (name, config) = (TopicPartition::new("t", 0), config_with(&[(setting, "60000")]));
-        let log = manager.get_or_create(&name, None, config).unwrap();
+        let log = manager.get_or_create(&name, None, config, None).unwrap();
         append_without_timestamp(&log);
         let mut intervals = BackgroundIntervals::default();
         (intervals.flush_check_ms, intervals.retention_check_ms) = (1, i64::MAX);
-        let mut schedule = TaskSchedule::new(&intervals, i64::MAX, clock.monotonic_ms());
+        intervals.producer_check_ms = i64::MAX;
+        let mut schedule = TaskSchedule::new(&intervals, clock.monotonic_ms());
         // This takes the first check of retention, which comes whatever its interval is.
         schedule.take_due(clock.monotonic_ms() + intervals.initial_delay_ms);
         start(&manager);
@@ -124,11 +130,13 @@ fn two_dirs() -> TwoDirs {
         Arc::new(SystemClock::new()),
         &dirs,
     ));
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
     let make = |topic: &str, dir: &str| {
         let config = config_with(&[("file.delete.delay.ms", "0"), ("retention.ms", "1")]);
         let log = manager
-            .get_or_create_in(&TopicPartition::new(topic, 0), None, config, Some(Path::new(dir)))
+            .get_or_create(&TopicPartition::new(topic, 0), None, config, Some(Path::new(dir)))
             .unwrap();
         for _ in 0..2 {
             log.append_as_leader(&batch(2, 50, 1_000), 0, AppendOrigin::Client, 1_000)
@@ -162,6 +170,7 @@ fn passes_of_a_directory_go_on_while_another_one_stalls() {
     let intervals = BackgroundIntervals {
         initial_delay_ms: 1,
         retention_check_ms: 1,
+        producer_check_ms: 1,
         flush_check_ms: 1,
         recovery_point_checkpoint_ms: 1,
         log_start_offset_checkpoint_ms: 1,
@@ -257,9 +266,10 @@ fn interval_that_is_not_positive_does_not_make_the_thread_spin() {
         initial_delay_ms: 0,
         recovery_point_checkpoint_ms: 0,
         high_watermark_checkpoint_ms: -1,
+        producer_check_ms: i64::MAX,
         ..BackgroundIntervals::default()
     };
-    let mut schedule = TaskSchedule::new(&intervals, i64::MAX, MonotonicMs::at(0));
+    let mut schedule = TaskSchedule::new(&intervals, MonotonicMs::at(0));
     schedule.take_due(MonotonicMs::at(0));
     assert_eq!(schedule.next_ms(), MonotonicMs::at(100));
 }

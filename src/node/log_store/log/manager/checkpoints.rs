@@ -20,7 +20,8 @@ use crate::checkpoint::{
 use crate::dirs::context::{Checkpointer, Checkpoints};
 use crate::dirs::{LogDir, SMALL_CHECKPOINT_ENTRIES, is_worth_rewriting};
 use crate::error::unless_disk_full;
-use crate::{LogError, LogManager, TopicPartition, UnifiedLog};
+use crate::{LogError, LogManager, UnifiedLog};
+use kavka_concepts::TopicPartition;
 
 const LOG_CHECKPOINTS: [&str; 3] = [
     RECOVERY_POINT_CHECKPOINT,
@@ -198,10 +199,12 @@ impl LogManager {
         self.checkpoint_all(HIGH_WATERMARK_CHECKPOINT)
     }
 
+    #[cfg(any(test, feature = "testing"))]
     pub fn checkpoint_recovery_points(&self) -> Result<(), LogError> {
         self.checkpoint_all(RECOVERY_POINT_CHECKPOINT)
     }
 
+    #[cfg(any(test, feature = "testing"))]
     pub fn checkpoint_log_start_offsets(&self) -> Result<(), LogError> {
         self.checkpoint_all(LOG_START_OFFSET_CHECKPOINT)
     }
@@ -245,24 +248,12 @@ impl LogManager {
         ExpectedTruncations(announced)
     }
 
-    /// Makes deletions durable, and removes all deleted logs from the checkpoints at once. After a full disk
-    /// or a crash, they are removed later.
-    pub fn forget_deletions(&self) -> Result<(), LogError> {
-        self.end_deletions(|_logs, departures| departures > 0)
-    }
-
     /// Makes a series of deletions durable. A few deleted logs among many stay in the checkpoints until the
     /// next periodic write.
     pub fn finish_deletions(&self) -> Result<(), LogError> {
-        self.end_deletions(is_worth_rewriting)
-    }
-
-    /// `rewrites` decides whether a directory's checkpoints are written now. It gets the numbers of its logs
-    /// and of its departures.
-    fn end_deletions(&self, rewrites: fn(usize, usize) -> bool) -> Result<(), LogError> {
         let end_in = |dir: &ManagedDir| -> Result<(), LogError> {
             dir.dir.sync_deletions()?;
-            if rewrites(dir.log_count.load(Ordering::Relaxed), dir.listed_departures()) {
+            if is_worth_rewriting(dir.log_count.load(Ordering::Relaxed), dir.listed_departures()) {
                 unless_disk_full(dir.write_checkpoints(&self.logs))?;
             }
             Ok(())

@@ -24,7 +24,9 @@ use crate::dirs::partition_files::{PartitionDir, PartitionFiles};
 use crate::error::unless_disk_full;
 use crate::recovery::{CheckpointedOffsets, LogLoader};
 use crate::unified_log::durable::make_durable;
-use crate::{LogConfig, LogError, LogManager, RecoveryProgress, TopicPartition, UnifiedLog};
+use crate::{LogError, LogManager, RecoveryProgress, UnifiedLog};
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_protocol::internal_topics::CLUSTER_METADATA_TOPIC;
 use kavka_telemetry::warn;
 
@@ -84,25 +86,12 @@ impl DirCheckpoints {
 }
 
 impl LogManager {
-    /// Loads all logs except the metadata log. `config_of` returns a topic's configuration. `is_stray` says
-    /// that a log does not belong on this node; its folder then gets the suffix `-stray`.
+    /// Loads all logs except the metadata log. `config_of` returns a topic's configuration. A log that
+    /// `standing_of` calls `Removed` is deleted, and the folder of an `Unknown` one gets the suffix `-stray`.
     ///
     /// No directory counts as loaded until all are. A shutdown before that leaves the checkpoints as they
     /// were, and is as clean as the one before.
     pub fn load_logs(
-        &self,
-        config_of: &(dyn Fn(&str) -> LogConfig + Sync),
-        is_stray: &(dyn Fn(&UnifiedLog) -> bool + Sync),
-    ) -> Result<(), LogError> {
-        self.load_logs_by_standing(config_of, &|log| match is_stray(log) {
-            true => LogStanding::Unknown,
-            false => LogStanding::Assigned,
-        })
-    }
-
-    /// Like [`Self::load_logs`], but `standing_of` has a third answer, `Removed`: the metadata shows that the
-    /// topic was deleted or the partition moved away. Such a log is deleted.
-    pub fn load_logs_by_standing(
         &self,
         config_of: &(dyn Fn(&str) -> LogConfig + Sync),
         standing_of: &(dyn Fn(&UnifiedLog) -> LogStanding + Sync),
@@ -182,13 +171,11 @@ impl LogManager {
     }
 
     /// `has_own` says whether a topic sets `max.message.bytes` itself. Until this call, no log is marked.
-    #[doc(hidden)]
     pub fn set_own_limits(&self, has_own: impl Fn(&str) -> bool + Send + Sync + 'static) {
         self.context.own_limits.get_or_init(|| Box::new(has_own));
     }
 
     /// Names the partitions without another replica, before the logs are loaded.
-    #[doc(hidden)]
     pub fn set_only_copies(&self, partitions: BTreeSet<TopicPartition>) {
         *self.only_copies.lock() = partitions;
     }
@@ -378,7 +365,6 @@ impl LogManager {
     }
 
     /// Keeps other processes out of the metadata log's directory, so that its files can be repaired.
-    #[doc(hidden)]
     pub fn lock_metadata_dir(&self, log_dir: &Path) -> Result<(), LogError> {
         self.metadata_dir_at(log_dir).map(drop)
     }
@@ -477,7 +463,6 @@ impl LogManager {
 
     /// Lets topics that are about to be created share one sync in each directory. It leaves errors to the
     /// creation of their logs, which meets them too.
-    #[doc(hidden)]
     pub fn expect_topics(&self, topics: &[(&str, Uuid)]) {
         let _changes = self.changes.lock();
         for dir in self.dirs.iter().filter(|dir| dir.is_usable()) {

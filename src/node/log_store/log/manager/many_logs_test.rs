@@ -1,6 +1,7 @@
 //! The work for one log does not grow with the number of the others, and no saving of work misleads a start.
 
 use std::cell::Cell;
+use std::sync::OnceLock;
 
 use super::*;
 use crate::checkpoint::{
@@ -8,7 +9,7 @@ use crate::checkpoint::{
     RECOVERY_POINT_CHECKPOINT,
 };
 use crate::log_manager_test::{TestClock, config_with, open_manager};
-use crate::{AppendOrigin, LogCleanerConfig};
+use crate::{AppendOrigin, LogCleanerConfig, LogStanding};
 use kavka_io::sim_disk::{SimDisk, SimOperation};
 use kavka_record::{BatchBuilder, BatchOptions};
 
@@ -27,7 +28,9 @@ fn config() -> LogConfig {
 
 fn start(disk: &Arc<SimDisk>) -> LogManager {
     let manager = open_manager(disk.clone(), TestClock::at(NOW), &[PathBuf::from("/d")]);
-    manager.load_logs(&|_| config(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| config(), &|_| LogStanding::Assigned)
+        .unwrap();
     manager
 }
 
@@ -47,7 +50,9 @@ fn many_logs() -> (Arc<SimDisk>, LogManager) {
     let disk = Arc::new(SimDisk::new());
     let manager = start(&disk);
     for partition in 0..LOGS {
-        let log = manager.get_or_create(&name(partition), None, config()).unwrap();
+        let log = manager
+            .get_or_create(&name(partition), None, config(), None)
+            .unwrap();
         append(&log, 2);
         log.flush().unwrap();
     }
@@ -74,7 +79,7 @@ fn series_of_deletions_shares_one_sync_and_survives_a_power_loss() {
     let (disk, manager) = many_logs();
     let syncs = disk.syncs();
     for partition in 0..20 {
-        manager.delete_in_series(&name(partition)).unwrap();
+        manager.async_delete(&name(partition)).unwrap();
     }
     manager.finish_deletions().unwrap();
     assert_eq!(disk.syncs() - syncs, 1);
@@ -88,12 +93,12 @@ fn power_loss_during_a_series_of_deletions_brings_back_only_whole_logs() {
     type NextStep = fn(&LogManager);
     let next_steps: [NextStep; 2] = [
         |manager| _ = manager.run_deletion(MonotonicMs::at(NOW + 60_000)),
-        |manager| _ = manager.get_or_create(&name(LOGS), None, config()).unwrap(),
+        |manager| _ = manager.get_or_create(&name(LOGS), None, config(), None).unwrap(),
     ];
     for next_step in next_steps {
         let (disk, manager) = many_logs();
         for partition in 0..20 {
-            manager.delete_in_series(&name(partition)).unwrap();
+            manager.async_delete(&name(partition)).unwrap();
         }
         next_step(&manager);
         drop(manager);
@@ -107,10 +112,10 @@ fn power_loss_during_a_series_of_deletions_brings_back_only_whole_logs() {
 fn deletions_and_creations_one_by_one_share_rewrites_of_the_checkpoints() {
     let (_disk, manager) = many_logs();
     let count = rewrites(&manager, RECOVERY_POINT_CHECKPOINT, |partition| {
-        manager.delete_in_series(&name(partition)).unwrap();
+        manager.async_delete(&name(partition)).unwrap();
         manager.finish_deletions().unwrap();
         manager
-            .get_or_create(&name(LOGS + partition), None, config())
+            .get_or_create(&name(LOGS + partition), None, config(), None)
             .unwrap();
     });
     assert!(count <= 4, "{count}");
@@ -129,7 +134,7 @@ fn deletions_and_creations_one_by_one_share_rewrites_of_the_checkpoints() {
 fn name_that_returns_inherits_no_offsets_even_after_a_crash() {
     for crashes in [false, true] {
         let (disk, mut manager) = many_logs();
-        manager.delete_in_series(&name(7)).unwrap();
+        manager.async_delete(&name(7)).unwrap();
         manager.finish_deletions().unwrap();
         if crashes {
             drop(manager);
@@ -137,7 +142,7 @@ fn name_that_returns_inherits_no_offsets_even_after_a_crash() {
             manager = start(&disk);
         }
         assert_eq!(on_disk(&manager, RECOVERY_POINT_CHECKPOINT)[&name(7)], 2);
-        manager.get_or_create(&name(7), None, config()).unwrap();
+        manager.get_or_create(&name(7), None, config(), None).unwrap();
         for checkpoint in [RECOVERY_POINT_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT] {
             assert_eq!(on_disk(&manager, checkpoint).get(&name(7)), None);
         }
@@ -235,7 +240,9 @@ fn logs_are_found_by_topic_and_counted_by_directory() {
     let disk = Arc::new(SimDisk::new());
     let open = || {
         let manager = open_manager(disk.clone(), TestClock::at(NOW), &["/a", "/b"].map(PathBuf::from));
-        manager.load_logs(&|_| config(), &|_| false).unwrap();
+        manager
+            .load_logs(&|_| config(), &|_| LogStanding::Assigned)
+            .unwrap();
         manager
     };
     let counts =
@@ -243,7 +250,7 @@ fn logs_are_found_by_topic_and_counted_by_directory() {
     let manager = open();
     for (topic, partition) in [("s", 0), ("t", 0), ("t", 1), ("t-1", 0), ("tt", 0)] {
         manager
-            .get_or_create(&TopicPartition::new(topic, partition), None, config())
+            .get_or_create(&TopicPartition::new(topic, partition), None, config(), None)
             .unwrap();
     }
     assert_eq!(counts(&manager), [3, 2]);

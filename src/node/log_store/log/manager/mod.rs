@@ -29,8 +29,8 @@ mod trust;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
 
 use arc_swap::ArcSwap;
@@ -45,11 +45,13 @@ use super::checkpoint::CLEAN_SHUTDOWN;
 use super::cleaner::Cleaner;
 use super::dirs::LogDir;
 use super::dirs::context::LogContext;
-use super::{LogConfig, LogError, TopicPartition, UnifiedLog, checkpoint};
+use super::{LogError, UnifiedLog, checkpoint};
 use kavka_collections::shared_map::SharedMap;
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::disk::{Disk, DiskLock, is_no_space};
-use kavka_io::threads::{Thread, run_on_threads};
+use kavka_io::threads::{Thread, map_in_parallel};
 use kavka_telemetry::info;
 
 /// Is called once when a log directory goes offline, on the thread that met the error. It must not block.
@@ -318,19 +320,9 @@ impl LogManager {
         self.logs.load().get(topic_partition).cloned()
     }
 
-    /// A new log goes to the usable directory with the fewest logs.
-    pub fn get_or_create(
-        &self,
-        topic_partition: &TopicPartition,
-        topic_id: Option<Uuid>,
-        config: LogConfig,
-    ) -> Result<Arc<UnifiedLog>, LogError> {
-        self.get_or_create_in(topic_partition, topic_id, config, None)
-    }
-
     /// A new log goes to the directory that AlterReplicaLogDirs chose, or else to `log_dir` if that is given.
-    /// If that directory is full or stalled, it goes to a usable one, if there is any.
-    pub fn get_or_create_in(
+    /// If there is neither, or it is full or stalled, the log goes to the usable one with the fewest logs.
+    pub fn get_or_create(
         &self,
         topic_partition: &TopicPartition,
         topic_id: Option<Uuid>,
@@ -447,20 +439,9 @@ impl LogManager {
     /// Renames the folder to `-delete`, and removes it after `file.delete.delay.ms`. A log in an offline
     /// directory is only forgotten, and a later start finds it again.
     ///
-    /// The rename is durable when this returns, but the checkpoints may still name the log. One call of
-    /// [`Self::forget_deletions`] takes all deleted logs out of the checkpoints.
+    /// The rename is not synced, so a power loss may bring the log back. The caller ends a series of
+    /// deletions with [`Self::finish_deletions`], which syncs all renames at once.
     pub fn async_delete(&self, topic_partition: &TopicPartition) -> Result<(), LogError> {
-        let mut result = self.delete_in_series(topic_partition);
-        for dir in self.online_dirs() {
-            let synced = dir.dir.sync_deletions();
-            result = result.and(synced);
-        }
-        result
-    }
-
-    /// Like [`Self::async_delete`], but the rename is not synced, so a power loss may bring the log back. The
-    /// caller ends a series of deletions with [`Self::finish_deletions`], which syncs all renames at once.
-    pub fn delete_in_series(&self, topic_partition: &TopicPartition) -> Result<(), LogError> {
         let _changes = self.changes.lock();
         let current = self.set_current(topic_partition, None);
         let future = self.take_future(topic_partition);
@@ -514,13 +495,8 @@ impl LogManager {
         Ok(Some(to))
     }
 
-    /// Gives the logs their topics' configurations again, after the node's defaults have changed.
-    pub fn update_configs(&self, config_of: &dyn Fn(&str) -> LogConfig) {
-        self.update_configs_where(config_of, &|_| true);
-    }
-
-    #[doc(hidden)]
-    pub fn update_configs_where(
+    /// Gives the affected logs their topics' configurations again, after the node's defaults have changed.
+    pub fn update_configs(
         &self,
         config_of: &dyn Fn(&str) -> LogConfig,
         is_affected: &dyn Fn(&UnifiedLog) -> bool,
@@ -542,7 +518,6 @@ impl LogManager {
     }
 
     /// Sets `kavka.durable.acks.enable`. It is off until this is called.
-    #[doc(hidden)]
     pub fn set_durable_acks(&self, is_enabled: bool) {
         self.context.has_durable_acks.store(is_enabled, Ordering::Relaxed);
     }
@@ -554,7 +529,6 @@ impl LogManager {
     }
 
     /// Sets `num.recovery.threads.per.data.dir` for the loading of the logs and for the shutdown.
-    #[doc(hidden)]
     pub fn set_recovery_threads(&self, threads: i32) {
         self.recovery_threads
             .store(usize::try_from(threads).unwrap_or(1), Ordering::Relaxed);
@@ -644,20 +618,7 @@ pub(crate) fn in_parallel<T: Sync>(
     threads: usize,
     work: impl Fn(&T) -> Result<(), LogError> + Sync,
 ) -> Result<(), LogError> {
-    let next = AtomicUsize::new(0);
-    let failed = OnceLock::new();
-    let run = || {
-        while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed)) {
-            if let Err(error) = work(item) {
-                failed.get_or_init(|| error);
-            }
-        }
-    };
-    run_on_threads(threads.min(items.len()), run);
-    match failed.into_inner() {
-        Some(error) => Err(error),
-        None => Ok(()),
-    }
+    map_in_parallel(items, threads, work).collect()
 }
 
 /// Sets or removes a partition's log, and returns the previous one. The caller holds `changes`.

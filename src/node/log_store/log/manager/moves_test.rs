@@ -3,11 +3,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kavka_io::clock::MonotonicMs;
+use kavka_record::effort::Allowance;
 use uuid::Uuid;
 
 use crate::cleaner::manager::first_dirty_offset_of;
 use crate::log_manager_test::{TestClock, batch, checkpoint_text, open_manager};
-use crate::{AppendOrigin, FetchIsolation, LogConfig, LogError, LogManager, TopicPartition, UnifiedLog};
+use crate::{AppendOrigin, FetchIsolation, LogError, LogManager, LogStanding, UnifiedLog};
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::{SimDisk, SimOperation};
 use kavka_io::stalling_disk::{StallingCall, StallingDisk};
@@ -28,7 +31,9 @@ fn open(disk: &Arc<SimDisk>) -> Arc<LogManager> {
 }
 
 fn load(manager: &LogManager) {
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
 }
 
 fn append(log: &UnifiedLog, count: usize) {
@@ -68,7 +73,7 @@ fn copied() -> (Arc<SimDisk>, Arc<LogManager>, Arc<UnifiedLog>, Arc<UnifiedLog>)
     load(&manager);
     let config = LogConfig::default();
     let current = manager
-        .get_or_create_in(&tp(), Some(TOPIC_ID), config, Some(Path::new("/a")))
+        .get_or_create(&tp(), Some(TOPIC_ID), config, Some(Path::new("/a")))
         .unwrap();
     append(&current, 10);
     let future = manager.create_future(&current, Path::new("/b")).unwrap();
@@ -162,8 +167,13 @@ fn copy_of_a_partition_that_is_gone_is_a_stray() {
     let (disk, manager, current, future) = copied();
     drop((manager, current, future));
     let manager = open(&disk);
-    let is_in_b = |log: &UnifiedLog| *log.parent_dir() == *Path::new("/b");
-    manager.load_logs(&|_| LogConfig::default(), &is_in_b).unwrap();
+    let unknown_in_b = |log: &UnifiedLog| match *log.parent_dir() == *Path::new("/b") {
+        true => LogStanding::Unknown,
+        false => LogStanding::Assigned,
+    };
+    manager
+        .load_logs(&|_| LogConfig::default(), &unknown_in_b)
+        .unwrap();
     assert!(manager.future(&tp()).is_none());
     assert!(!manager.cleaner.manager.is_paused(&tp()));
     assert_eq!(manager.get(&tp()).unwrap().log_end_offset(), 10);
@@ -242,7 +252,7 @@ fn of_two_copies_the_one_of_the_log_s_topic_goes_on() {
     let begin_move = |topic_id, count, to: &str| {
         let (config, from) = (LogConfig::default(), Some(Path::new("/a")));
         let current = manager
-            .get_or_create_in(&tp(), Some(topic_id), config, from)
+            .get_or_create(&tp(), Some(topic_id), config, from)
             .unwrap();
         append(&current, count);
         let future = manager.create_future(&current, Path::new(to)).unwrap();
@@ -275,7 +285,7 @@ fn two_logs_of_which_none_is_the_other_s_beginning_stop_the_start() {
         let manager = open_manager(disk.clone(), TestClock::at(NOW), &[PathBuf::from(dir)]);
         load(&manager);
         let log = manager
-            .get_or_create(&tp(), Some(TOPIC_ID), LogConfig::default())
+            .get_or_create(&tp(), Some(TOPIC_ID), LogConfig::default(), None)
             .unwrap();
         log.append_as_leader(&batch(2, 10, NOW), epoch, AppendOrigin::Client, NOW)
             .unwrap();
@@ -284,7 +294,7 @@ fn two_logs_of_which_none_is_the_other_s_beginning_stop_the_start() {
     }
     let manager = open(&disk);
     let error = manager
-        .load_logs(&|_| LogConfig::default(), &|_| false)
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
         .unwrap_err();
     assert!(error.to_string().contains("Duplicate log directories"), "{error}");
 }
@@ -308,7 +318,7 @@ fn copy_is_not_begun_while_a_directory_is_offline() {
     let manager = open_manager(disk.clone(), TestClock::at(NOW), &three);
     load(&manager);
     let current = manager
-        .get_or_create_in(&tp(), Some(TOPIC_ID), LogConfig::default(), Some(Path::new("/a")))
+        .get_or_create(&tp(), Some(TOPIC_ID), LogConfig::default(), Some(Path::new("/a")))
         .unwrap();
     manager.fail_log_dir(Path::new("/c"));
     assert!(manager.create_future(&current, Path::new("/b")).is_err());
@@ -330,7 +340,7 @@ fn copy_of_a_log_that_was_deleted_meanwhile_is_not_begun() {
     load(&manager);
     let made = |id| {
         let (config, dir) = (LogConfig::default(), Some(Path::new("/a")));
-        manager.get_or_create_in(&tp(), Some(id), config, dir).unwrap()
+        manager.get_or_create(&tp(), Some(id), config, dir).unwrap()
     };
     let current = made(TOPIC_ID);
     manager.async_delete(&tp()).unwrap();
@@ -352,7 +362,7 @@ fn log_is_not_cleaned_while_the_second_of_two_copies_is_there() {
     load(&manager);
     let config = LogConfig::default();
     let current = manager
-        .get_or_create_in(&tp(), Some(TOPIC_ID), config, Some(Path::new("/a")))
+        .get_or_create(&tp(), Some(TOPIC_ID), config, Some(Path::new("/a")))
         .unwrap();
     let changes = manager.changes.lock();
     std::thread::scope(|scope| {
@@ -376,7 +386,7 @@ fn copy_of_another_topic_does_not_take_the_place_of_the_log() {
         .unwrap();
     let config = LogConfig::default();
     let anew = manager
-        .get_or_create_in(&tp(), Some(Uuid::from_u128(78)), config, Some(Path::new("/a")))
+        .get_or_create(&tp(), Some(Uuid::from_u128(78)), config, Some(Path::new("/a")))
         .unwrap();
     append(&anew, 3);
     let refused = manager.replace_current_with_future(&tp()).err();
@@ -402,7 +412,7 @@ fn log_made_where_a_full_disk_did_not_forget_the_one_that_left_begins_with_nothi
     manager.async_delete(&tp()).unwrap();
     let config = LogConfig::default();
     let anew = manager
-        .get_or_create_in(&tp(), Some(Uuid::from_u128(78)), config, Some(Path::new("/a")))
+        .get_or_create(&tp(), Some(Uuid::from_u128(78)), config, Some(Path::new("/a")))
         .unwrap();
     append(&anew, 10);
     drop((manager, current, future, anew));
@@ -424,7 +434,7 @@ fn log_that_a_full_disk_refuses_leaves_no_folder() {
         manager.set_cordoned_log_dirs(vec!["/b".into()]);
         disk.fail_nth(SimOperation::Write, changes, std::io::ErrorKind::StorageFull);
         if manager
-            .get_or_create(&tp(), Some(TOPIC_ID), LogConfig::default())
+            .get_or_create(&tp(), Some(TOPIC_ID), LogConfig::default(), None)
             .is_ok()
         {
             break;
@@ -440,7 +450,7 @@ fn deletion_that_fails_in_one_directory_is_forgotten_in_the_other() {
     disk.write_atomically(stale, b"0\n1\nt 0 8\n").unwrap();
     disk.fail_nth(SimOperation::Rename, 0, std::io::ErrorKind::Other);
     assert!(manager.async_delete(&tp()).is_err());
-    manager.forget_deletions().unwrap();
+    manager.finish_deletions().unwrap();
     assert!(!manager.is_log_dir_online(Path::new("/a")));
     assert!(folders(&disk, "/b")[0].ends_with("-delete"));
     assert_eq!(disk.read(stale).unwrap(), b"0\n0\n");
@@ -453,7 +463,7 @@ fn new_log_is_made_where_it_was_wished_for() {
     load(&manager);
     manager.set_preferred_log_dir(&tp(), Path::new("/b"));
     let log = manager
-        .get_or_create(&tp(), Some(TOPIC_ID), LogConfig::default())
+        .get_or_create(&tp(), Some(TOPIC_ID), LogConfig::default(), None)
         .unwrap();
     assert_eq!(*log.parent_dir(), *Path::new("/b"));
 }
@@ -465,7 +475,7 @@ fn directory_that_was_cordoned_after_it_was_asked_for_gets_no_log() {
     load(&manager);
     manager.set_preferred_log_dir(&tp(), Path::new("/b"));
     manager.set_cordoned_log_dirs(vec!["/b".into()]);
-    let log = manager.get_or_create(&tp(), Some(TOPIC_ID), LogConfig::default());
+    let log = manager.get_or_create(&tp(), Some(TOPIC_ID), LogConfig::default(), None);
     assert_eq!(*log.unwrap().parent_dir(), *Path::new("/a"));
 }
 
@@ -491,7 +501,7 @@ fn flush_that_is_overtaken_by_the_renaming_of_the_folder_leaves_the_directory_on
     let manager = open_manager(Arc::new(disk.clone()), TestClock::at(NOW), &dirs());
     load(&manager);
     let log = manager
-        .get_or_create_in(&tp(), Some(TOPIC_ID), LogConfig::default(), Some(Path::new("/a")))
+        .get_or_create(&tp(), Some(TOPIC_ID), LogConfig::default(), Some(Path::new("/a")))
         .unwrap();
     append(&log, 10);
     disk.stall(&log.dir().join("00000000000000000000.log"), StallingCall::Sync);
@@ -519,7 +529,7 @@ fn flush_during_the_swap_finds_the_files_by_their_new_names() {
     let manager = Arc::new(open_manager(Arc::new(disk.clone()), TestClock::at(NOW), &dirs()));
     load(&manager);
     let current = manager
-        .get_or_create_in(&tp(), Some(TOPIC_ID), LogConfig::default(), Some(Path::new("/a")))
+        .get_or_create(&tp(), Some(TOPIC_ID), LogConfig::default(), Some(Path::new("/a")))
         .unwrap();
     append(&current, 10);
     let future = manager.create_future(&current, Path::new("/b")).unwrap();
@@ -563,10 +573,11 @@ fn flush_during_the_swap_finds_the_files_by_their_new_names() {
 fn changed_default_reaches_the_future_log_and_the_replacement() {
     let (_disk, manager, current, future) = copied();
     let replacement = manager.create_replacement(&current).unwrap();
-    manager.update_configs(&|_| LogConfig {
+    let config_of = |_: &str| LogConfig {
         retention_ms: -1,
         ..LogConfig::default()
-    });
+    };
+    manager.update_configs(&config_of, &|_| true);
     let retentions = [current, future, replacement].map(|log| log.config().retention_ms);
     assert_eq!(retentions, [-1; 3]);
 }
@@ -604,7 +615,7 @@ fn batch_that_was_verified_before_a_swap_of_the_logs_opens_its_transaction() {
         });
         builder.append(NOW, None, Some(b"value"), &[]);
         let (log, records) = (manager.get(&tp()).unwrap(), builder.build().unwrap());
-        log.append_checked(&records, 3, AppendOrigin::Client, NOW, &check)
-            .unwrap();
+        let batch = log.validate(records, AppendOrigin::Client, NOW, &Allowance::unlimited());
+        log.append_validated(batch, 3, NOW, &check).unwrap();
     }
 }

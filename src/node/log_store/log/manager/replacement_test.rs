@@ -3,7 +3,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::log_manager_test::{TestClock, batch, open_manager};
-use crate::{AppendOrigin, LogConfig, LogManager, TopicPartition};
+use crate::{AppendOrigin, LogManager, LogStanding};
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::{SimDisk, SimOperation};
 
@@ -11,7 +13,9 @@ const SEGMENT: &str = "00000000000000000000.log";
 
 fn start(disk: &SimDisk) -> LogManager {
     let manager = open_manager(Arc::new(disk.clone()), TestClock::at(0), &[PathBuf::from("/d")]);
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
     manager
 }
 
@@ -20,7 +24,7 @@ fn start(disk: &SimDisk) -> LogManager {
 fn swap_until_crash(disk: &SimDisk, partition: &TopicPartition, changes: u64) -> (bool, Vec<u8>) {
     let manager = start(disk);
     let old = manager
-        .get_or_create(partition, None, LogConfig::default())
+        .get_or_create(partition, None, LogConfig::default(), None)
         .unwrap();
     let new = manager.create_replacement(&old).unwrap();
     for (log, count) in [(&old, 5), (&new, 5), (&new, 2)] {

@@ -137,11 +137,13 @@ impl LogManager {
 
     /// Runs one round over all directories on the calling thread. `pace` gets the number of bytes just read.
     /// It may sleep, and returns false to stop the round.
+    #[cfg(any(test, feature = "testing"))]
     pub fn scrub(&self, interval_ms: i64, pace: &dyn Fn(u64) -> bool) -> ScrubStats {
         scrub_logs(self.all_logs(), None, interval_ms, pace, |_| {}).0
     }
 
     /// The number of damaged ranges in all logs.
+    #[cfg(any(test, feature = "testing"))]
     pub fn damaged_range_count(&self) -> usize {
         self.all_logs().iter().map(|log| log.damaged_ranges().len()).sum()
     }

@@ -3,7 +3,9 @@ use std::path::{Path, PathBuf};
 
 use super::*;
 use crate::log_manager_test::{TestClock, batch, config_with, open_manager};
-use crate::{AppendOrigin, FetchIsolation, LogConfig, LogError, TopicPartition};
+use crate::{AppendOrigin, FetchIsolation, LogError, LogStanding};
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_io::disk::{Disk, OpenMode};
 use kavka_io::sim_disk::SimDisk;
 
@@ -19,9 +21,11 @@ fn log_of_three_segments() -> (Arc<SimDisk>, Arc<LogManager>, Arc<UnifiedLog>) {
     let disk = Arc::new(SimDisk::new());
     let dirs = [PathBuf::from("/data")];
     let manager = Arc::new(open_manager(disk.clone(), TestClock::at(NOW), &dirs));
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
     let config = config_with(&[("index.interval.bytes", "300")]);
-    let log = manager.get_or_create(&tp(), None, config).unwrap();
+    let log = manager.get_or_create(&tp(), None, config, None).unwrap();
     for _ in 0..2 {
         for _ in 0..10 {
             log.append_as_leader(&batch(2, 50, NOW), 0, AppendOrigin::Client, NOW)
@@ -292,8 +296,10 @@ fn log_of(disk: &Arc<SimDisk>) -> (Arc<LogManager>, Arc<UnifiedLog>) {
     let dirs = [PathBuf::from("/data")];
     let manager = Arc::new(open_manager(disk.clone(), TestClock::at(NOW), &dirs));
     let config = config_with(&[("index.interval.bytes", "300")]);
-    manager.load_logs(&|_| config.clone(), &|_| false).unwrap();
-    let log = manager.get_or_create(&tp(), None, config.clone()).unwrap();
+    manager
+        .load_logs(&|_| config.clone(), &|_| LogStanding::Assigned)
+        .unwrap();
+    let log = manager.get_or_create(&tp(), None, config.clone(), None).unwrap();
     (manager, log)
 }
 

@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::*;
 use crate::checkpoint::format_partition_metadata;
 use crate::log_manager_test::{TestClock, batch};
-use crate::{AppendOrigin, LogConfig, LogManagerConfig, TopicPartition};
+use crate::{AppendOrigin, LogManagerConfig, LogStanding};
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::{SimDisk, SimOperation};
 
@@ -29,14 +31,19 @@ fn open(disk: &SimDisk, dir: &str) -> Result<(LogManager, Arc<UnifiedLog>), LogE
 
 fn start(disk: &SimDisk, dir: &str) -> Result<(LogManager, Arc<UnifiedLog>), LogError> {
     let (manager, metadata) = open(disk, dir)?;
-    manager.load_logs(&|_| LogConfig::default(), &|_| false)?;
+    manager.load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)?;
     Ok((manager, metadata))
 }
 
 fn disk_with_old_topic() -> SimDisk {
     let disk = SimDisk::new();
     let (manager, metadata) = start(&disk, "/d").unwrap();
-    let log = manager.get_or_create(&TopicPartition::new("t", 0), Some(OLD), LogConfig::default());
+    let log = manager.get_or_create(
+        &TopicPartition::new("t", 0),
+        Some(OLD),
+        LogConfig::default(),
+        None,
+    );
     for log in [metadata, log.unwrap()] {
         log.append_as_leader(&batch(1, 10, 0), 0, AppendOrigin::Client, 0)
             .unwrap();
@@ -61,7 +68,7 @@ fn could_get(disk: &SimDisk, id: Uuid) -> bool {
     let ((manager, _), could) = (open(disk, "/d").unwrap(), AtomicBool::new(false));
     let ask = |log: &UnifiedLog| {
         could.store(log.could_have_topic_id(id), Ordering::Relaxed);
-        false
+        LogStanding::Assigned
     };
     manager.load_logs(&|_| LogConfig::default(), &ask).unwrap();
     could.into_inner()

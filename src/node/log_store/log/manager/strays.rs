@@ -107,8 +107,10 @@ mod strays_test {
     use uuid::Uuid;
 
     use super::*;
+    use crate::AppendOrigin;
     use crate::log_manager_test::{TestClock, batch, open_manager};
-    use crate::{AppendOrigin, LogConfig, TopicPartition};
+    use kavka_concepts::TopicPartition;
+    use kavka_config::LogConfig;
     use kavka_io::disk::Disk;
     use kavka_io::sim_disk::SimDisk;
 
@@ -119,11 +121,11 @@ mod strays_test {
     fn run(disk: &Arc<SimDisk>, created: Option<u128>) {
         let manager = open_manager(disk.clone(), TestClock::at(NOW), &["/data".into()]);
         manager
-            .load_logs_by_standing(&|_| LogConfig::default(), &|_| LogStanding::Removed)
+            .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Removed)
             .unwrap();
         if let Some(id) = created.map(Uuid::from_u128) {
             let name = TopicPartition::new("t", 0);
-            let log = manager.get_or_create_in(&name, Some(id), LogConfig::default(), None);
+            let log = manager.get_or_create(&name, Some(id), LogConfig::default(), None);
             log.unwrap()
                 .append_as_leader(&batch(3, 10, NOW), 0, AppendOrigin::Client, NOW)
                 .unwrap();

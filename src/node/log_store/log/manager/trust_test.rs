@@ -2,7 +2,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::log_manager_test::{TestClock, batch, open_manager};
-use crate::{AppendOrigin, FetchIsolation, LogConfig, LogManager, TopicPartition};
+use crate::{AppendOrigin, FetchIsolation, LogManager, LogStanding};
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_io::disk::{Disk, OpenMode};
 use kavka_io::sim_disk::SimDisk;
 use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
@@ -18,7 +20,9 @@ fn open(disk: &SimDisk) -> LogManager {
 
 fn start(disk: &SimDisk) -> LogManager {
     let manager = open(disk);
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
     manager
 }
 
@@ -31,7 +35,7 @@ fn stopped_disk() -> SimDisk {
     let disk = SimDisk::new();
     let manager = start(&disk);
     let log = manager
-        .get_or_create(&partition(), None, LogConfig::default())
+        .get_or_create(&partition(), None, LogConfig::default(), None)
         .unwrap();
     log.append_as_leader(&batch(5, 10, 0), 0, AppendOrigin::Client, 0)
         .unwrap();
@@ -83,7 +87,7 @@ fn shutdown_before_the_logs_are_loaded_is_as_clean_as_the_one_before() {
     };
     disk.create_dir_all(Path::new("/d/u-0")).unwrap();
     disk.create_dir_all(Path::new("/d/v-0")).unwrap();
-    assert!(manager.load_logs(&interrupt, &|_| false).is_err());
+    assert!(manager.load_logs(&interrupt, &|_| LogStanding::Assigned).is_err());
     manager.shutdown(8).unwrap();
     assert_eq!(start(&disk).previous_broker_epoch(), 8);
 
@@ -98,7 +102,7 @@ fn crashed_disk() -> (SimDisk, u64) {
     let (disk, records) = (SimDisk::new(), batch(2, 10, 0));
     let manager = start(&disk);
     let log = manager
-        .get_or_create(&partition(), None, LogConfig::default())
+        .get_or_create(&partition(), None, LogConfig::default(), None)
         .unwrap();
     manager.mark_intact();
     for index in 0..9 {
@@ -168,7 +172,7 @@ fn transaction_stays_aborted_if_its_marker_is_damaged() {
     let disk = SimDisk::new();
     let manager = start(&disk);
     let log = manager
-        .get_or_create(&partition(), None, LogConfig::default())
+        .get_or_create(&partition(), None, LogConfig::default(), None)
         .unwrap();
     manager.mark_intact();
     let options = |base_sequence| BatchOptions {

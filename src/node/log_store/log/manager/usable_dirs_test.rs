@@ -6,9 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::log_manager_test::{TestClock, batch, open_manager};
-use crate::{AppendOrigin, LogConfig, LogError, LogManager, TopicPartition, UnifiedLog};
+use crate::{AppendOrigin, LogError, LogManager, LogStanding, UnifiedLog};
+use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::{Shortage, TroubleKind};
 use kavka_concepts::trouble_list::TroubleList;
+use kavka_config::LogConfig;
 use kavka_io::clock::MonotonicMs;
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::{SimDisk, SimOperation};
@@ -20,14 +22,16 @@ fn open() -> (Arc<SimDisk>, LogManager) {
     let disk = Arc::new(SimDisk::new());
     disk.set_capacity(Some(1 << 30));
     let manager = open_manager(disk.clone(), TestClock::at(NOW), &["/a", "/b"].map(PathBuf::from));
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
     (disk, manager)
 }
 
 fn create(manager: &LogManager, partition: i32) -> Arc<UnifiedLog> {
     let (name, id) = (TopicPartition::new("t", partition), uuid::Uuid::from_u128(7));
     manager
-        .get_or_create(&name, Some(id), LogConfig::default())
+        .get_or_create(&name, Some(id), LogConfig::default(), None)
         .unwrap()
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::*;
 use crate::dirs::partition_files::{FileKind, file_name};
 use crate::log_manager_test::{TestClock, batch, config_with, open_manager};
-use crate::{AbortedTransaction, AppendOrigin, FetchIsolation, LogManager};
+use crate::{AbortedTransaction, AppendOrigin, FetchIsolation, LogManager, LogStanding};
 use kavka_io::disk::{Disk, OpenMode};
 use kavka_io::sim_disk::SimDisk;
 use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
@@ -27,7 +27,9 @@ fn open(disk: &Arc<SimDisk>) -> Arc<LogManager> {
 fn load(disk: &Arc<SimDisk>) -> (Arc<LogManager>, Arc<UnifiedLog>) {
     let manager = open(disk);
     manager
-        .load_logs(&|_| config_with(&[("index.interval.bytes", "300")]), &|_| false)
+        .load_logs(&|_| config_with(&[("index.interval.bytes", "300")]), &|_| {
+            LogStanding::Assigned
+        })
         .unwrap();
     let log = manager.get(&tp()).unwrap();
     (manager, log)
@@ -35,9 +37,11 @@ fn load(disk: &Arc<SimDisk>) -> (Arc<LogManager>, Arc<UnifiedLog>) {
 
 fn new_log(disk: &Arc<SimDisk>) -> (Arc<LogManager>, Arc<UnifiedLog>) {
     let manager = open(disk);
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
     let config = config_with(&[("index.interval.bytes", "300")]);
-    let log = manager.get_or_create(&tp(), None, config).unwrap();
+    let log = manager.get_or_create(&tp(), None, config, None).unwrap();
     (manager, log)
 }
 

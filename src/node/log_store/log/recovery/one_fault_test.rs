@@ -9,7 +9,9 @@ use uuid::Uuid;
 use super::damage_test::{abort, transactional};
 use crate::log_manager_test::{TestClock, batch, config_with, open_manager};
 use crate::lost_data_test::{NOW, TestNode, file};
-use crate::{AppendOrigin, FetchIsolation, LogCleanerConfig, LogConfig, LogError, TopicPartition};
+use crate::{AppendOrigin, FetchIsolation, LogCleanerConfig, LogError, LogStanding};
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_io::disk::{Disk, OpenMode};
 use kavka_io::sim_disk::{SimDisk, SimOperation};
 use kavka_record::BatchHeader;
@@ -24,8 +26,10 @@ fn start(disk: Arc<SimDisk>) -> TestNode {
     let clock = TestClock::at(NOW);
     let manager = open_manager(disk.clone(), clock.clone(), &["/d".into()]);
     manager.set_only_copies([TopicPartition::new("t", 0)].into());
-    manager.load_logs(&|_| config.clone(), &|_| false).unwrap();
-    let log = manager.get_or_create(&TopicPartition::new("t", 0), Some(TOPIC_ID), config.clone());
+    manager
+        .load_logs(&|_| config.clone(), &|_| LogStanding::Assigned)
+        .unwrap();
+    let log = manager.get_or_create(&TopicPartition::new("t", 0), Some(TOPIC_ID), config.clone(), None);
     let log = log.unwrap();
     if log.topic_id().is_none() && log.could_have_topic_id(TOPIC_ID) {
         log.assign_topic_id(TOPIC_ID).unwrap();

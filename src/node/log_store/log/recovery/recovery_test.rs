@@ -6,7 +6,7 @@ use super::*;
 use crate::dirs::inventory::inventory_name;
 use crate::dirs::partition_files::{FileKind, file_name};
 use crate::log_manager_test::{TestClock, batch, config_with, open_manager};
-use crate::{AppendOrigin, FetchIsolation, LogManager};
+use crate::{AppendOrigin, FetchIsolation, LogManager, LogStanding};
 use kavka_io::disk::{Disk, OpenMode};
 use kavka_io::sim_disk::{SimDisk, SimOperation};
 use kavka_record::{BatchBuilder, BatchOptions, Batches, records_of};
@@ -31,7 +31,7 @@ fn open(disk: &Arc<SimDisk>) -> Arc<LogManager> {
 
 fn load(disk: &Arc<SimDisk>) -> Result<(Arc<LogManager>, Arc<UnifiedLog>), LogError> {
     let manager = open(disk);
-    manager.load_logs(&|_| small_index_config(), &|_| false)?;
+    manager.load_logs(&|_| small_index_config(), &|_| LogStanding::Assigned)?;
     let log = manager.get(&tp()).ok_or(LogError::NoLogDirectory)?;
     Ok((manager, log))
 }
@@ -82,8 +82,12 @@ const OVERFLOWED: [i64; 5] = [0, 4, BEYOND + 10, BEYOND + 12, 2 * BEYOND + 11];
 fn disk_with(segments: &[(i64, &[i64])]) -> Arc<SimDisk> {
     let disk = Arc::new(SimDisk::new());
     let manager = open(&disk);
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
-    manager.get_or_create(&tp(), None, small_index_config()).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
+    manager
+        .get_or_create(&tp(), None, small_index_config(), None)
+        .unwrap();
     manager.shutdown(1).unwrap();
     for (base_offset, offsets) in segments {
         let mut bytes = Vec::new();
@@ -297,8 +301,12 @@ fn split_interrupted_by_a_full_disk_at_any_change_loses_nothing() {
 fn durable_log() -> Arc<SimDisk> {
     let disk = Arc::new(SimDisk::new());
     let manager = open(&disk);
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
-    let log = manager.get_or_create(&tp(), None, small_index_config()).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
+    let log = manager
+        .get_or_create(&tp(), None, small_index_config(), None)
+        .unwrap();
     for _ in 0..3 {
         for _ in 0..10 {
             log.append_as_leader(&batch(2, 200, NOW), 0, AppendOrigin::Client, NOW)
@@ -354,8 +362,12 @@ fn index_entries_cut_off_before_two_crashes_do_not_come_back_after_a_clean_stop(
         for seed in 0..20 {
             let disk = Arc::new(SimDisk::new());
             let manager = open(&disk);
-            manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
-            let log = manager.get_or_create(&tp(), None, small_index_config()).unwrap();
+            manager
+                .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+                .unwrap();
+            let log = manager
+                .get_or_create(&tp(), None, small_index_config(), None)
+                .unwrap();
             for _ in 0..10 {
                 log.append_as_leader(&batch(2, 200, NOW), 0, AppendOrigin::Client, NOW)
                     .unwrap();
@@ -488,8 +500,12 @@ fn append_timed(log: &UnifiedLog) -> Result<(), LogError> {
 fn timed_log() -> Arc<SimDisk> {
     let disk = Arc::new(SimDisk::new());
     let manager = open(&disk);
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
-    let log = manager.get_or_create(&tp(), None, small_index_config()).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
+    let log = manager
+        .get_or_create(&tp(), None, small_index_config(), None)
+        .unwrap();
     for number in 0..39 {
         if number > 0 && number % 10 == 0 {
             log.roll().unwrap();
@@ -792,8 +808,12 @@ fn all_batches_in_flight_are_duplicates_after_a_start_from_a_snapshot() {
 fn records_whose_deletion_a_crash_undid_get_their_epochs_back() {
     let disk = Arc::new(SimDisk::new());
     let manager = open(&disk);
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
-    let log = manager.get_or_create(&tp(), None, small_index_config()).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
+    let log = manager
+        .get_or_create(&tp(), None, small_index_config(), None)
+        .unwrap();
     for epoch in [0, 4, 8, 8] {
         log.append_as_leader(&batch(2, 50, NOW), epoch, AppendOrigin::Client, NOW)
             .unwrap();

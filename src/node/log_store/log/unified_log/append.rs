@@ -24,7 +24,7 @@ use crate::producer_state::files::complete_transaction;
 use crate::producer_state::{BatchMetadata, CompletedTxn, MarkerRecord, ProducerAppendInfo};
 use crate::segment::trusted::Stretch;
 use crate::segment::{LogSegment, fits_in_segment};
-use crate::validator::{ValidatedRecords, ValidationError, ValidatorConfig};
+use crate::validator::{ValidatedRecords, ValidationError};
 use crate::{
     AppendOrigin, LogAppendInfo, LogError, TransactionCheck, UnifiedLog, VerificationGuard,
     VerificationRequest, validator,
@@ -52,7 +52,6 @@ pub struct ValidatedAppend {
     pub records: Bytes,
     pub origin: AppendOrigin,
     /// True with `acks=all`. The high watermark then passes the batch only once it is durable.
-    #[doc(hidden)]
     pub must_be_durable: bool,
     outcome: Result<ValidatedRecords, ValidationError>,
 }
@@ -66,7 +65,6 @@ impl ValidatedAppend {
         }
     }
 
-    #[doc(hidden)]
     pub fn plan(&self) -> PlannedAppend {
         match &self.outcome {
             Ok(batch) => PlannedAppend::NOTHING.with(&batch.header),
@@ -84,7 +82,9 @@ struct ProducerChanges {
 }
 
 impl UnifiedLog {
-    /// Validates one batch, gives it its offsets and the leader epoch, and appends it.
+    /// Takes the three steps of a leader's append on the caller's thread. A partition takes them one by one,
+    /// so that it can choose the thread for each.
+    #[cfg(any(test, feature = "testing"))]
     pub fn append_as_leader(
         &self,
         records: &Bytes,
@@ -92,39 +92,8 @@ impl UnifiedLog {
         origin: AppendOrigin,
         now_ms: i64,
     ) -> Result<LogAppendInfo, LogError> {
-        self.append_checked(
-            records,
-            leader_epoch,
-            origin,
-            now_ms,
-            &TransactionCheck::default(),
-        )
-    }
-
-    /// Like `append_as_leader`, with the checks that a transactional batch or a marker needs.
-    ///
-    /// This validates, appends and flushes on the caller's thread. A partition instead calls `validate`,
-    /// `append_validated` and `flush_if_due` one by one, so that it can choose the thread for each.
-    pub fn append_checked(
-        &self,
-        records: &Bytes,
-        leader_epoch: i32,
-        origin: AppendOrigin,
-        now_ms: i64,
-        check: &TransactionCheck,
-    ) -> Result<LogAppendInfo, LogError> {
-        // The validator needs the epoch to refuse a Raft leader's batch that names another one.
-        let config = ValidatorConfig {
-            partition_leader_epoch: leader_epoch,
-            ..self.settings.current.load().validator.clone()
-        };
-        let batch = ValidatedAppend {
-            outcome: validator::validate(records, 0, &config, now_ms, origin),
-            records: records.clone(),
-            origin,
-            must_be_durable: false,
-        };
-        let info = self.append_validated(batch, leader_epoch, now_ms, check)?;
+        let batch = self.validate(records.clone(), origin, now_ms, &Allowance::unlimited());
+        let info = self.append_validated(batch, leader_epoch, now_ms, &TransactionCheck::default())?;
         self.flush_if_due()?;
         Ok(info)
     }
@@ -140,7 +109,7 @@ impl UnifiedLog {
     ) -> ValidatedAppend {
         let config = &self.settings.current.load().validator;
         ValidatedAppend {
-            outcome: validator::validate_within(&records, 0, config, now_ms, origin, allowance),
+            outcome: validator::validate(&records, 0, config, now_ms, origin, allowance),
             records,
             origin,
             must_be_durable: false,

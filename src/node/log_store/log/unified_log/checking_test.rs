@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use crate::log_manager_test::{TestClock, batch, config_with, open_manager};
 use crate::segment::trusted::TRUST_MS;
-use crate::{AppendOrigin, FetchIsolation, LogConfig, LogError, LogManager, TopicPartition, UnifiedLog};
+use crate::{AppendOrigin, FetchIsolation, LogError, LogManager, LogStanding, UnifiedLog};
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_io::disk::Disk;
 use kavka_io::no_wait;
 use kavka_io::sim_disk::SimDisk;
@@ -28,10 +30,12 @@ impl Node {
     fn new(value_bytes: usize, is_closed: bool) -> Self {
         let (disk, clock) = (Arc::new(SimDisk::new()), TestClock::at(NOW));
         let manager = open_manager(disk.clone(), clock.clone(), &[PathBuf::from("/data")]);
-        manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+        manager
+            .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+            .unwrap();
         let config = config_with(&[("index.interval.bytes", &(6 * value_bytes + 100).to_string())]);
         let log = manager
-            .get_or_create(&TopicPartition::new("t", 0), None, config)
+            .get_or_create(&TopicPartition::new("t", 0), None, config, None)
             .unwrap();
         for number in 0..BATCHES {
             let (records, epoch) = (batch(2, value_bytes, NOW + 10 * number as i64), number as i32 / 5);
@@ -249,7 +253,9 @@ fn segment_whose_newest_batch_is_damaged_does_not_expire_by_its_older_ones() {
     disk.corrupt(Path::new(FILE), |bytes| bytes[position] = 0)
         .unwrap();
     let manager = open_manager(disk, TestClock::at(NOW + 8 * DAY_MS), &[PathBuf::from("/data")]);
-    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
+        .unwrap();
     let log = manager.get(&TopicPartition::new("t", 0)).unwrap();
     log.update_high_watermark(log.log_end_offset());
     for _ in 0..2 {

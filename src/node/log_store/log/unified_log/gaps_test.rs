@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use crate::log_manager_test::{TestClock, batch, config_with, open_manager};
 use crate::lost_data_test::{NOW, TestNode, file};
-use crate::{LogCleanerConfig, LogConfig};
+use crate::{LogCleanerConfig, LogStanding};
+use kavka_config::LogConfig;
 use kavka_io::disk::{Disk, OpenMode};
 use kavka_io::sim_disk::{SimDisk, SimOperation};
 
@@ -23,7 +24,9 @@ fn restart(node: TestNode) -> TestNode {
     disk.heal();
     let clock = TestClock::at(NOW);
     let manager = open_manager(disk.clone(), clock.clone(), &["/d".into()]);
-    manager.load_logs(&|_| compacted(), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| compacted(), &|_| LogStanding::Assigned)
+        .unwrap();
     TestNode {
         log: manager.get(&partition).unwrap(),
         disk,

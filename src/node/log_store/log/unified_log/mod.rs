@@ -94,7 +94,9 @@ use super::error::unless_disk_full;
 use super::leader_epoch_cache::LeaderEpochCache;
 use super::producer_state::{BatchStart, ProducerState, ProducerStateEntry};
 use super::segment::{LogSegment, Segments, floor_segment};
-use super::{LogConfig, LogError, LogOffsetMetadata, ProducerStateSummary, TopicPartition};
+use super::{LogError, LogOffsetMetadata, ProducerStateSummary};
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_telemetry::complaints::Cause;
 
 /// Retention, the cleaner and a truncation remove this many segments before they let other work in.
@@ -591,6 +593,7 @@ impl UnifiedLog {
     }
 
     /// Panics unless offsets, segments and epochs are in the order that this file's header describes.
+    #[cfg(any(test, feature = "testing"))]
     pub fn check_invariants(&self) {
         let writer = self.writer.lock();
         let (bases, epochs, active) = (

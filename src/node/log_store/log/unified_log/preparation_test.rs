@@ -7,7 +7,8 @@ use std::thread;
 use super::PlannedAppend;
 use crate::log_manager_test::{TestClock, batch, config_with, open_manager};
 use crate::lost_data_test::{NOW, TestNode};
-use crate::{AppendOrigin, LogError, TopicPartition, UnifiedLog};
+use crate::{AppendOrigin, LogError, LogStanding, UnifiedLog};
+use kavka_concepts::TopicPartition;
 use kavka_io::sim_disk::{SimDisk, SimOperation};
 use kavka_io::stalling_disk::{StallingCall, StallingDisk};
 use kavka_record::{BatchBuilder, BatchOptions};
@@ -118,10 +119,12 @@ fn prepared_roll_survives_a_power_loss_at_any_step() {
 fn assert_appends_pass(work: fn(&UnifiedLog), stalled_file: &str) {
     let disk = StallingDisk::new(Arc::new(SimDisk::new()));
     let manager = open_manager(Arc::new(disk.clone()), TestClock::at(NOW), &["/d".into()]);
-    manager.load_logs(&|_| config_with(&[]), &|_| false).unwrap();
+    manager
+        .load_logs(&|_| config_with(&[]), &|_| LogStanding::Assigned)
+        .unwrap();
     let (partition, topic_id) = (TopicPartition::new("t", 0), Some(uuid::Uuid::max()));
     let log = manager
-        .get_or_create(&partition, topic_id, config_with(&[]))
+        .get_or_create(&partition, topic_id, config_with(&[]), None)
         .unwrap();
     append_at(&log, NOW, 1).unwrap();
     disk.stall(&log.dir().join(stalled_file), StallingCall::Sync);

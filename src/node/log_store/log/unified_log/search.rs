@@ -18,16 +18,6 @@ use kavka_record::{BatchHeader, NO_TIMESTAMP, RecordError};
 type Found = Option<TimestampAndOffset>;
 
 impl UnifiedLog {
-    /// Finds the first record whose timestamp is at least `timestamp`.
-    pub fn offset_for_timestamp(&self, timestamp: i64) -> Result<Option<TimestampAndOffset>, LogError> {
-        self.search_by_time(Some(timestamp), &Allowance::unlimited(), &|_| false)
-    }
-
-    /// Finds the first record with the largest timestamp (ListOffsets with -3).
-    pub fn offset_of_max_timestamp(&self) -> Result<Option<TimestampAndOffset>, LogError> {
-        self.search_by_time(None, &Allowance::unlimited(), &|_| false)
-    }
-
     /// Finds the first record at or after `timestamp`, or with `None` the first with the largest timestamp.
     /// `allowance` limits the work of checking and inflating batches. The search fails at damaged offsets
     /// that may have held the record, unless the caller will search those elsewhere.

@@ -6,7 +6,8 @@ use uuid::Uuid;
 use super::journal::JOURNAL;
 use super::*;
 use crate::log_manager_test::{TestClock, batch, config_with, open_manager};
-use crate::{AppendOrigin, FetchIsolation, LogManager, TopicPartition, TransactionCheck};
+use crate::{AppendOrigin, FetchIsolation, LogManager, LogStanding, TransactionCheck};
+use kavka_concepts::TopicPartition;
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::{SimDisk, SimOperation};
 use kavka_record::effort::Allowance;
@@ -32,7 +33,9 @@ impl Broker {
         // The clock seeds the names of deleted folders, which must differ from those of earlier starts.
         let clock = TestClock::at(NOW + disk.changes() as i64);
         let manager = open_manager(Arc::new(disk.clone()), clock, &[DIR.into()]);
-        manager.load_logs(&|_| config_with(&[]), &|_| false).unwrap();
+        manager
+            .load_logs(&|_| config_with(&[]), &|_| LogStanding::Assigned)
+            .unwrap();
         manager.set_durable_acks(true);
         Self { disk, manager }
     }
@@ -40,7 +43,7 @@ impl Broker {
     fn log(&self, index: i32) -> Arc<UnifiedLog> {
         let (name, id) = (TopicPartition::new("t", index), Uuid::from_u128(7));
         self.manager
-            .get_or_create(&name, Some(id), config_with(&[]))
+            .get_or_create(&name, Some(id), config_with(&[]), None)
             .unwrap()
     }
 
@@ -117,6 +120,8 @@ fn power_loss_keeps_all_up_to_the_last_acknowledgement_and_brings_nothing_back()
                 }
                 6..7 => {
                     broker.manager.async_delete(log.topic_partition()).unwrap();
+                    // Only the rename is synced, so that the checkpoints still name the log.
+                    log.log_dir().sync_deletions().unwrap();
                     promised[index] = 0;
                 }
                 7..9 => {

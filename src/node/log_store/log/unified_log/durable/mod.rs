@@ -34,7 +34,6 @@ use crate::error::unless_disk_full;
 use crate::manager::in_parallel;
 use crate::segment::{LogSegment, floor_segment};
 use crate::{LogError, LogOffsetMetadata, UnifiedLog};
-use kavka_io::disk::OpenMode;
 use kavka_io::switches::{Rule, is_off};
 use kavka_io::threads;
 
@@ -64,7 +63,6 @@ pub(crate) fn make_durable<'a>(logs: impl Iterator<Item = &'a Arc<UnifiedLog>>) 
     });
 }
 
-#[doc(hidden)]
 pub trait DurableEndListener: Send + Sync {
     /// Unless it `may_wait`, this returns false instead of waiting for a lock, and is then called again.
     fn on_durable_end_raised(&self, may_wait: bool) -> bool;
@@ -143,7 +141,6 @@ impl Durability {
 }
 
 impl UnifiedLog {
-    #[doc(hidden)]
     pub fn set_durable_end_listener(&self, listener: Weak<dyn DurableEndListener>) {
         self.durability.state.lock().listener = Some(listener);
     }
@@ -153,7 +150,6 @@ impl UnifiedLog {
     }
 
     /// The log end, unless a record below it has yet to become durable. No high watermark may pass this.
-    #[doc(hidden)]
     pub fn committable_end(&self) -> LogOffsetMetadata {
         // An append raises the required end first, so this order sees it for each record below `log_end`.
         let log_end = self.log_end.load();
@@ -164,7 +160,6 @@ impl UnifiedLog {
     }
 
     /// Has the records below `offset` made durable. Returns true if they are, or if the setting is off.
-    #[doc(hidden)]
     pub fn require_durable(&self, offset: i64) -> bool {
         if !self.files.context.has_durable_acks() || self.durable_end_offset() >= offset {
             return true;
@@ -176,7 +171,6 @@ impl UnifiedLog {
 
     /// The last record counts as durable only once `epoch` is stored as the commit epoch
     /// (`dirs/commit_epoch.rs`). A call of `require_durable` must follow.
-    #[doc(hidden)]
     pub fn require_commit_epoch(&self, epoch: i32) {
         if self.files.context.has_durable_acks() && self.commit_epoch() < epoch {
             let (mut state, last_offset) = (self.durability.state.lock(), self.log_end_offset() - 1);
@@ -190,14 +184,12 @@ impl UnifiedLog {
     }
 
     /// 0 if the log has none.
-    #[doc(hidden)]
     pub fn commit_epoch(&self) -> i32 {
         let unstored = self.durability.state.lock().unstored_epoch;
         self.files.commit_epoch().max(unstored.unwrap_or(0))
     }
 
     /// On a full disk the log does without it.
-    #[doc(hidden)]
     pub fn store_commit_epoch(&self, epoch: i32) -> Result<(), LogError> {
         // The deletion of a log removes its folder only after a close, which waits for this lock.
         let _flushing = self.flushing.lock();
@@ -222,7 +214,6 @@ impl UnifiedLog {
         self.durability.required_end.store(end_offset, Ordering::SeqCst);
     }
 
-    #[doc(hidden)]
     pub fn enter_lane(&self) {
         if !self.durability.is_behind() {
             return;
@@ -345,11 +336,8 @@ impl UnifiedLog {
     }
 
     fn create_mark(&self, number: i64) -> Result<(), LogError> {
-        let create = || self.files.disk().open(&self.mark_path(number), OpenMode::Create);
-        let created = self.files.dir.despite_rename(create);
-        self.files.dir.mark_dirty();
-        match created {
-            Ok(_) => Ok(()),
+        match self.files.create_empty(&mark_name(number)) {
+            Ok(()) => Ok(()),
             Err(error) if error.kind() == io::ErrorKind::NotFound && self.is_closed() => Err(self.closed()),
             Err(error) => Err(self
                 .log_dir()
