@@ -14,11 +14,10 @@ use bytes::Bytes;
 use super::share_partition::SharePartition;
 use super::window::BatchSpan;
 use kavka_io::disk::FileSlice;
-use kavka_log::{BatchScanner, FetchIsolation, HEADER_READ_BYTES, LogError, ScanError};
+use kavka_log::{AbortedTransaction, BatchScanner, FetchIsolation, HEADER_READ_BYTES, LogError, ScanError};
 use kavka_protocol::ErrorCode;
 use kavka_record::{BatchHeader, RecordError, crc_is_valid};
-use kavka_replica::partition::{PartitionRead, ReadLimits};
-use kavka_replica::{AbortedTransaction, FetchParams, FetchPartition, ReplicaError};
+use kavka_replica::{FetchParams, FetchPartition, PartitionRead, ReadLimits, ReplicaError};
 
 /// One read covers this much, or one larger batch. It bounds the search for aborted transactions.
 pub(super) const READ_BYTES: usize = 1024 * 1024;
@@ -26,7 +25,7 @@ pub(super) const READ_BYTES: usize = 1024 * 1024;
 pub(super) fn error_code(error: &ReplicaError) -> ErrorCode {
     match error {
         ReplicaError::Log(LogError::CorruptRecord { .. }) => ErrorCode::CorruptMessage,
-        error => kavka_coordinator::runtime::log::error_code(error),
+        error => kavka_coordinator::runtime::error_code(error),
     }
 }
 
@@ -53,6 +52,7 @@ impl SharePartition {
             isolation,
             allow_follower: false,
             may_be_withheld: false,
+            hides_fillers: false,
             rack: None,
         };
         let request = FetchPartition {
@@ -69,9 +69,9 @@ impl SharePartition {
         // Only the fetch of a follower uses this flag, so either value would do.
         let is_first_read = true;
         let waker = Waker::from(self.clone());
-        let read =
-            self.partition
-                .fetch_records_waking(&params, &request, limits, is_first_read, Some(&waker));
+        let read = self
+            .partition
+            .fetch_records(&params, &request, limits, is_first_read, Some(&waker));
         read.map_err(|error| error_code(&error))
     }
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::{ReplicaError, TopicIdPartition};
+use crate::ReplicaError;
 use kavka_io::disk::FileSlice;
-pub use kavka_log::{AbortedTransaction, FetchIsolation};
+use kavka_log::{AbortedTransaction, FetchIsolation};
 
 /// The parameters that apply to all partitions of a fetch.
 #[derive(Debug, Clone)]
@@ -22,21 +22,14 @@ pub struct FetchParams {
     /// True if a client's quota may replace the result by an empty response. The read then does not count its
     /// bytes as sent: `ReplicaManager::record_sent` does, once the response is certain.
     pub may_be_withheld: bool,
+    /// True for a consumer that may be unable to pass the fillers of a mirrored or restored log.
+    pub hides_fillers: bool,
     /// The consumer's `client.rack`.
     pub rack: Option<Arc<str>>,
 }
 
 impl FetchParams {
     pub const ORDINARY_CONSUMER_ID: i32 = -1;
-
-    /// A consumer has no broker epoch. This stands in its place if the consumer may be unable to pass the
-    /// fillers of a mirrored or restored log. A field of its own would break programs that build this struct.
-    #[doc(hidden)]
-    pub const WITHOUT_FILLERS: i64 = i64::MIN;
-
-    pub(crate) fn hides_fillers(&self) -> bool {
-        !self.is_from_follower() && self.replica_epoch == Self::WITHOUT_FILLERS
-    }
 
     pub fn is_from_follower(&self) -> bool {
         self.replica_id >= 0
@@ -111,9 +104,6 @@ impl FetchPartitionData {
         self.records.iter().map(|slice| slice.length).sum()
     }
 }
-
-/// The partitions' results in the order of the request.
-pub type FetchResult = Vec<(TopicIdPartition, FetchPartitionData)>;
 
 /// What a ListOffsets asks for: the negative time stamps of the protocol, or a real one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

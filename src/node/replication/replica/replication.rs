@@ -17,9 +17,8 @@ use crate::isr::handover::{HandoverAction, SilentFollowers};
 use crate::isr::successors::Answers;
 use crate::{Partition, ReplicaManager};
 use kavka_client::{Connector, ControllerChannel, warn_if_denied};
-use kavka_log::TopicPartition;
-use kavka_metadata::PartitionRegistration;
-use kavka_metadata::partition::directory_id;
+use kavka_concepts::TopicPartition;
+use kavka_metadata::partition::{PartitionRegistration, directory_id};
 use kavka_protocol::ApiKey;
 use kavka_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
 use kavka_telemetry::{debug, error, info, warn};
@@ -42,13 +41,9 @@ pub struct ClusterLinks {
 }
 
 impl ReplicaManager {
-    /// Runs until `shutdown`.
-    pub async fn replicate(self: Arc<Self>, links: ClusterLinks) {
-        self.replicate_and_check_on(links, Handle::current()).await;
-    }
-
-    /// The periodic checks have to notice a stalled disk, so they belong on a runtime that does no file work.
-    pub async fn replicate_and_check_on(self: Arc<Self>, links: ClusterLinks, checker: Handle) {
+    /// Runs until `shutdown`. The periodic checks have to notice a stalled disk, so `checker` should be a
+    /// runtime that does no file work.
+    pub async fn replicate(self: Arc<Self>, links: ClusterLinks, checker: Handle) {
         let links = Arc::new(links);
         self.reconcile_queues.use_threads();
         let mut checks = JoinSet::new();

@@ -189,7 +189,7 @@ impl Brokers {
                         }
                     }
                     FetcherAction::Fetch(request) => {
-                        fetcher.on_fetch_response(now_ms, serve_fetch(leader, &request));
+                        fetcher.on_fetch_response(now_ms, &mut serve_fetch(leader, &request).into());
                     }
                     FetcherAction::ListOffsets(request) => {
                         fetcher.on_list_offsets_response(now_ms, &serve_list_offsets(leader, &request))
@@ -266,7 +266,7 @@ pub fn serve_list_offsets(leader: &ReplicaManager, request: &ListOffsetsRequest)
         let mut listed = ListOffsetsTopicResponse::default();
         listed.name = topic.name.clone();
         for asked in &topic.partitions {
-            let name = kavka_log::TopicPartition::new(topic.name.as_str(), asked.partition_index);
+            let name = kavka_concepts::TopicPartition::new(topic.name.as_str(), asked.partition_index);
             let spec = if asked.timestamp == LATEST {
                 OffsetSpec::Latest
             } else {

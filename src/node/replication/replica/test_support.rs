@@ -12,10 +12,12 @@ use uuid::Uuid;
 use crate::{
     FetchParams, FetchPartition, ReplicaManager, ReplicaManagerConfig, TopicIdPartition, TopicLogConfig,
 };
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::sim_disk::SimDisk;
 use kavka_io::stalling_disk::StallingDisk;
-use kavka_log::{FetchIsolation, LogConfig, LogManager, LogManagerConfig, TopicPartition};
+use kavka_log::{FetchIsolation, LogManager, LogManagerConfig};
 use kavka_metadata::partition::NO_LEADER_CHANGE;
 use kavka_metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataProvenance, MetadataPublisher};
 use kavka_protocol::StrBytes;
@@ -159,10 +161,17 @@ impl Fixture {
 
     /// Appends to partition 0, with a timeout of a second. Like a client, it may not write to internal
     /// topics.
-    pub fn append(&self, topic: &str, acks: i16, records: Bytes) -> crate::Appended {
+    pub fn append(
+        &self,
+        topic: &str,
+        acks: i16,
+        records: Bytes,
+    ) -> crate::waiting::delayed_produce::Appended {
         let partition = TopicIdPartition::new(Uuid::nil(), topic, 0);
         let (entries, guards) = (vec![(partition, records)], Default::default());
-        let append = self.manager.append_records(1_000, acks, false, entries, &guards);
+        let append = self
+            .manager
+            .append_records(1_000, acks, false, entries.into(), &guards);
         if tokio::runtime::Handle::try_current().is_ok() {
             return at_once(append);
         }
@@ -307,6 +316,7 @@ pub fn consumer(max_wait_ms: u64, min_bytes: usize) -> FetchParams {
         isolation: FetchIsolation::HighWatermark,
         allow_follower: false,
         may_be_withheld: false,
+        hides_fillers: false,
         rack: None,
     }
 }

@@ -11,14 +11,14 @@ use kavka_protocol::messages::{FetchRequest, FetchResponse};
 
 /// A fetcher reuses one value of this type for all its responses.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct LeaderResponse {
+pub(crate) struct LeaderResponse {
     pub error_code: i16,
     pub session_id: i32,
     pub partitions: Vec<LeaderAnswer>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct LeaderAnswer {
+pub(crate) struct LeaderAnswer {
     pub key: PartitionKey,
     pub error: ErrorCode,
     pub high_watermark: i64,

@@ -20,9 +20,7 @@ use super::session::ClientSession;
 use crate::sessions::fetch_session::{INITIAL_EPOCH, INVALID_SESSION_ID};
 use crate::{DivergingEpoch, FetchPartition, PartitionKey, TopicIdPartition};
 use kavka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kavka_protocol::messages::{
-    BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, TopicName,
-};
+use kavka_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest, ListOffsetsResponse, TopicName};
 use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 use kavka_protocol::{ErrorCode, StrBytes};
 
@@ -58,8 +56,7 @@ pub struct FetcherConfig {
 pub enum FetcherAction {
     /// Apply each update to its partition and report it to `on_log_updated`.
     UpdateLogs(Vec<LogUpdate>),
-    /// Send it and report to `on_response`, `on_request_failed` or `on_fetch_abandoned`. A driver that has
-    /// the response as a `FetchResponse` calls `on_fetch_response` in place of `on_response`.
+    /// Send it and report to `on_fetch_response`, `on_request_failed` or `on_fetch_abandoned`.
     Fetch(Box<FetchRequest>),
     /// Send it and report to `on_list_offsets_response` or `on_request_failed`.
     ListOffsets(ListOffsetsRequest),
@@ -376,17 +373,8 @@ impl ReplicaFetcher {
         request
     }
 
-    /// Returns the errors that are worth a log line.
-    pub fn on_fetch_response(
-        &mut self,
-        now_ms: MonotonicMs,
-        response: FetchResponse,
-    ) -> Vec<(TopicIdPartition, ErrorCode)> {
-        self.on_response(now_ms, &mut response.into())
-    }
-
-    /// Like `on_fetch_response`. It takes the partitions out of `response`.
-    pub(super) fn on_response(
+    /// Returns the errors that are worth a log line. It takes the partitions out of `response`.
+    pub(crate) fn on_fetch_response(
         &mut self,
         now_ms: MonotonicMs,
         response: &mut LeaderResponse,

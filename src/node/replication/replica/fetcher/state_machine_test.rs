@@ -3,6 +3,7 @@
 use super::*;
 use crate::ReplicationConfig;
 use crate::test_support::id;
+use kavka_protocol::messages::FetchResponse;
 use kavka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 
 const SESSION_ID: i32 = 42;
@@ -71,7 +72,7 @@ fn in_session() -> ReplicaFetcher {
     let mut fetcher = ReplicaFetcher::new(2, ReplicationConfig::default().fetcher);
     (0..3).for_each(|index| fetcher.add(partition(index), 0));
     assert_eq!(offsets(&next_fetch(&mut fetcher, 0).unwrap()).len(), 3);
-    fetcher.on_fetch_response(MonotonicMs::at(0), response(&[]));
+    fetcher.on_fetch_response(MonotonicMs::at(0), &mut response(&[]).into());
     let request = next_fetch(&mut fetcher, NOW).unwrap();
     assert_eq!(
         (request.session_id, request.session_epoch, request.max_wait_ms),
@@ -86,7 +87,7 @@ fn incremental_fetch_names_only_what_changed() {
     fetcher.remove(partition(2).key());
     fetcher.on_fetch_response(
         MonotonicMs::at(NOW),
-        response(&[(1, ErrorCode::None), (2, ErrorCode::None)]),
+        &mut response(&[(1, ErrorCode::None), (2, ErrorCode::None)]).into(),
     );
     let request = next_fetch(&mut fetcher, NOW).unwrap();
     assert_eq!(offsets(&request), [(1, 1)].into());
@@ -102,7 +103,7 @@ fn session_error_leads_to_a_full_fetch() {
         let mut fetcher = in_session();
         fetcher.on_fetch_response(
             MonotonicMs::at(NOW),
-            FetchResponse::default().with_error_code(error.code()),
+            &mut FetchResponse::default().with_error_code(error.code()).into(),
         );
         assert!(next_fetch(&mut fetcher, NOW).is_none());
         let request = next_fetch(&mut fetcher, NOW + FIRST_BACKOFF_MS).unwrap();
@@ -119,7 +120,7 @@ fn response_to_a_fetch_of_the_previous_epoch_is_dropped() {
     fetcher.add(partition(1), 1);
     fetcher.on_fetch_response(
         MonotonicMs::at(NOW),
-        response(&[(0, ErrorCode::None), (1, ErrorCode::None)]),
+        &mut response(&[(0, ErrorCode::None), (1, ErrorCode::None)]).into(),
     );
     assert_eq!(
         offsets(&next_fetch(&mut fetcher, NOW).unwrap()),
@@ -149,11 +150,11 @@ fn refused_partition_is_retried_soon_and_the_others_do_not_wait_longer() {
     for pause_ms in [5, 10, 20, 40] {
         fetcher.on_fetch_response(
             MonotonicMs::at(now_ms),
-            response(&[(1, ErrorCode::UnknownLeaderEpoch)]),
+            &mut response(&[(1, ErrorCode::UnknownLeaderEpoch)]).into(),
         );
         assert_eq!(next_fetch(&mut fetcher, now_ms).unwrap().max_wait_ms, pause_ms);
         now_ms += i64::from(pause_ms);
-        fetcher.on_fetch_response(MonotonicMs::at(now_ms), response(&[]));
+        fetcher.on_fetch_response(MonotonicMs::at(now_ms), &mut response(&[]).into());
         assert_eq!(
             offsets(&next_fetch(&mut fetcher, now_ms).unwrap()),
             [(1, 0)].into()
@@ -168,7 +169,7 @@ fn fetcher_connects_anew_now_and_then_while_every_partition_is_refused() {
         let errors = Vec::from_iter(refused.map(|index| (index, ErrorCode::NotLeaderOrFollower)));
         for now_ms in (1..=30).map(|second| NOW + 1_000 * second) {
             next_fetch(&mut fetcher, now_ms).unwrap();
-            fetcher.on_fetch_response(MonotonicMs::at(now_ms), response(&errors));
+            fetcher.on_fetch_response(MonotonicMs::at(now_ms), &mut response(&errors).into());
             reconnects += i32::from(fetcher.should_reconnect(MonotonicMs::at(now_ms)));
         }
         assert_eq!(reconnects, expected);
@@ -181,7 +182,10 @@ fn throttled_partitions_take_turns_with_a_session_and_without() {
         let (mut fetcher, mut served) = (in_session(), BTreeSet::new());
         (0..20).for_each(|index| fetcher.add(partition(FIRST_THROTTLED + index), 0));
         for now_ms in (1..=4).map(|round| NOW + round * THROTTLE_PAUSE_MS) {
-            fetcher.on_fetch_response(MonotonicMs::at(now_ms), response(&[]).with_session_id(session_id));
+            fetcher.on_fetch_response(
+                MonotonicMs::at(now_ms),
+                &mut response(&[]).with_session_id(session_id).into(),
+            );
             // The first five partitions with a backlog fill the response, and exceed the throttle.
             let request = next_fetch(&mut fetcher, now_ms).unwrap();
             let asked = request.topics.iter().flat_map(|topic| &topic.partitions);
@@ -191,7 +195,10 @@ fn throttled_partitions_take_turns_with_a_session_and_without() {
                 (data.records, data.high_watermark) = (Some("records".into()), 1_000);
                 served.insert(data.partition_index);
             }
-            fetcher.on_fetch_response(MonotonicMs::at(now_ms), answer.with_session_id(session_id));
+            fetcher.on_fetch_response(
+                MonotonicMs::at(now_ms),
+                &mut answer.with_session_id(session_id).into(),
+            );
             next_fetch_with_throttle(&mut fetcher, now_ms, true).unwrap();
         }
         assert_eq!(served.len(), 20, "{served:?}");

@@ -16,9 +16,9 @@ use super::updates::LogUpdater;
 use super::{FetcherAction, FetcherHandle};
 use crate::{ClusterLinks, ReplicaManager};
 use kavka_client::{Address, ClientError, Peer, warn_if_denied};
+use kavka_concepts::metadata_version::MetadataVersion;
 use kavka_io::alarm::with_alarm;
 use kavka_io::calm_queue;
-use kavka_metadata::MetadataVersion;
 use kavka_protocol::messages::{ApiVersionsRequest, FetchRequest, ListOffsetsRequest};
 use kavka_protocol::{ApiKey, ErrorCode};
 use kavka_telemetry::complaints::Cause;
@@ -167,7 +167,7 @@ impl FetcherTask {
         self.unreachable.end();
         report_tiered_offsets(&self.manager, &link.response);
         let (mut fetcher, now_ms) = (handle.fetcher.lock(), self.now_ms());
-        let errors = fetcher.on_response(now_ms, &mut link.response);
+        let errors = fetcher.on_fetch_response(now_ms, &mut link.response);
         if fetcher.should_reconnect(now_ms) {
             link.peer = None;
         }

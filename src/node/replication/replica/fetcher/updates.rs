@@ -5,8 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,7 +13,8 @@ use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet};
 
 use super::{FetcherHandle, FollowerPosition, LogChange, LogUpdate};
-use crate::{DiskGate, Partition, ReplicaError, ReplicaManager};
+use crate::log_dirs::disk_gate::DiskGate;
+use crate::{Partition, ReplicaError, ReplicaManager};
 use kavka_io::threads;
 use kavka_log::UnifiedLog;
 use kavka_telemetry::warn;
@@ -105,10 +105,7 @@ impl LogUpdater {
         for (updates, job) in jobs {
             let mut results = job.await.into_iter().flatten();
             for (_, update) in &*updates {
-                self.report(
-                    update,
-                    pause_on_shutdown(results.next().and_then(OnceLock::into_inner)),
-                );
+                self.report(update, pause_on_shutdown(results.next()));
             }
         }
     }
@@ -197,21 +194,10 @@ impl LogUpdater {
 }
 
 /// The disk merges syncs that overlap. The threads are this job's own, so that producers keep the pool's.
-fn apply_together(updates: &[(Arc<Partition>, LogUpdate)]) -> Vec<OnceLock<AppliedUpdate>> {
-    let (results, next) = (
-        Vec::from_iter(updates.iter().map(|_| OnceLock::new())),
-        AtomicUsize::new(0),
-    );
-    threads::run_on_threads(updates.len().min(SYNCS_AT_ONCE_MAX), || {
-        loop {
-            let index = next.fetch_add(1, Ordering::Relaxed);
-            let Some((partition, update)) = updates.get(index) else {
-                return;
-            };
-            results[index].get_or_init(|| partition.apply_update(update));
-        }
-    });
-    results
+fn apply_together(updates: &[(Arc<Partition>, LogUpdate)]) -> impl Iterator<Item = AppliedUpdate> + use<> {
+    threads::map_in_parallel(updates, SYNCS_AT_ONCE_MAX, |(partition, update)| {
+        partition.apply_update(update)
+    })
 }
 
 async fn apply_on_pool(

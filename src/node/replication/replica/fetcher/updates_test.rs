@@ -27,7 +27,10 @@ fn next_updates(brokers: &Brokers, updater: &LogUpdater, produce: impl Fn(&Fixtu
             FetcherAction::UpdateLogs(updates) => return updates,
             FetcherAction::Fetch(request) => {
                 produce(leader);
-                fetcher.on_fetch_response(MonotonicMs::at(0), serve_fetch(&leader.manager, &request));
+                fetcher.on_fetch_response(
+                    MonotonicMs::at(0),
+                    &mut serve_fetch(&leader.manager, &request).into(),
+                );
             }
             action => panic!("{action:?}"),
         }

@@ -10,9 +10,10 @@ use std::sync::{Arc, LazyLock};
 use uuid::Uuid;
 
 use crate::ReplicaManager;
-use kavka_log::{Folder, FolderKind, LogError, LogStanding, TopicPartition, UnifiedLog};
-use kavka_metadata::partition::directory_id;
-use kavka_metadata::{MetadataDelta, MetadataImage, PartitionRegistration};
+use kavka_concepts::TopicPartition;
+use kavka_log::{Folder, FolderKind, LogError, LogStanding, UnifiedLog};
+use kavka_metadata::partition::{PartitionRegistration, directory_id};
+use kavka_metadata::{MetadataDelta, MetadataImage};
 use kavka_raft::{MetadataRecord, RaftClient};
 use kavka_telemetry::warn;
 
@@ -168,8 +169,7 @@ impl ReplicaManager {
         let removed = LazyLock::new(|| self.removals(image));
         let standing_of =
             |log: &UnifiedLog| self.standing_of(image, log, |removal| removed.contains(&removal));
-        self.log_manager()
-            .load_logs_by_standing(&config_of, &standing_of)?;
+        self.log_manager().load_logs(&config_of, &standing_of)?;
         self.note_missing_logs(image);
         Ok(())
     }
@@ -195,7 +195,7 @@ impl ReplicaManager {
         };
         let log = self
             .log_manager()
-            .get_or_create_in(name, Some(topic_id), config, log_dir.as_deref())?;
+            .get_or_create(name, Some(topic_id), config, log_dir.as_deref())?;
         if let Some(actual) = self.directories.id_of(&log.parent_dir())
             && assigned != Some(actual)
         {

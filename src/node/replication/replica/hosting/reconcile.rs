@@ -19,12 +19,12 @@ use uuid::Uuid;
 use crate::hosting::hosted_partitions::HostedPartition;
 use crate::hosting::reconcile_queues::QueueId;
 use crate::{Partition, ReplicaManager};
+use kavka_concepts::{ConfigResourceType, TopicPartition};
+use kavka_config::LogConfig;
 use kavka_io::threads;
-use kavka_log::{LogConfig, LogError, TopicPartition, UnifiedLog};
-use kavka_metadata::{
-    ConfigResourceType, LocalReplicaChanges, MetadataDelta, MetadataImage, MetadataPublisher,
-    PartitionRegistration,
-};
+use kavka_log::{LogError, UnifiedLog};
+use kavka_metadata::partition::PartitionRegistration;
+use kavka_metadata::{LocalReplicaChanges, MetadataDelta, MetadataImage, MetadataPublisher};
 use kavka_telemetry::{debug, error, info};
 
 /// A metadata update stops waiting for a queue that takes longer than this for one partition.
@@ -259,7 +259,7 @@ impl ReplicaManager {
             Some(HostedPartition::WaitingForSpace(_)) | None => return,
         };
         self.cancel_move(name, None);
-        match self.log_manager().delete_in_series(name) {
+        match self.log_manager().async_delete(name) {
             Ok(()) => info!(partition = %name, "{message}"),
             Err(error) => error!(partition = %name, %error, "could not delete the log"),
         }
@@ -334,7 +334,7 @@ impl ReplicaManager {
     pub fn update_log_configs(&self, image: &MetadataImage) {
         let mut config_changes = self.config_changes.lock();
         *config_changes += 1;
-        self.log_manager().update_configs_where(
+        self.log_manager().update_configs(
             &|topic| (self.topic_log_config)(&image.configs.topic_overrides(topic)),
             &|log| has_topic_of(image, log),
         );

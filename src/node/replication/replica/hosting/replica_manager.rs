@@ -17,19 +17,24 @@ use crate::context::ReplicationContext;
 use crate::hosting::hosted_partitions::{HostedPartition, HostedPartitions, partitions_of};
 use crate::hosting::reconcile_queues::ReconcileQueues;
 use crate::log_dirs::alter_log_dirs::Moves;
+use crate::log_dirs::directory_assignments::DirectoryAssignments;
+use crate::log_dirs::disk_gate::DiskGate;
 use crate::partition::EarlyBatches;
+use crate::sessions::fetch_session_cache::FetchSessionCache;
 use crate::{
-    ACKS_ALL, DirectoryAssignments, DiskGate, FetchSessionCache, OffsetResult, OffsetSpec, Partition,
-    PartitionKey, PartitionListener, ReplicaError, ReplicationConfig, TopicIdPartition,
+    ACKS_ALL, OffsetResult, OffsetSpec, Partition, PartitionKey, PartitionListener, ReplicaError,
+    ReplicationConfig, TopicIdPartition,
 };
+use kavka_concepts::TopicPartition;
+use kavka_config::LogConfig;
 use kavka_io::clock::Clock;
 use kavka_io::threads;
 use kavka_log::{
-    AppendOrigin, FetchIsolation, LogConfig, LogError, LogManager, ProducerStateSummary, TopicPartition,
-    TransactionCheck, VerificationGuard, VerificationRequest,
+    AppendOrigin, FetchIsolation, LogError, LogManager, ProducerStateSummary, TransactionCheck,
+    VerificationGuard, VerificationRequest,
 };
 use kavka_metadata::MetadataCache;
-use kavka_record::effort::Effort;
+use kavka_record::effort::{Allowance, Effort};
 use kavka_telemetry::error;
 
 /// How long a shutdown waits for a log that is being created or deleted.
@@ -266,16 +271,15 @@ impl ReplicaManager {
         let (epoch, needs_leader) = (current_leader_epoch, only_from_leader);
         let is_by_time = matches!(spec, OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp);
         if !is_by_time {
-            let work = move || partition.list_offset(spec, isolation, epoch, needs_leader);
+            let work =
+                move || partition.list_offset(spec, isolation, epoch, needs_leader, &Allowance::unlimited());
             let found = self.gate.run_quick(&log_dir, work).await;
             return found.unwrap_or(Err(ReplicaError::RequestTimedOut));
         }
         let searched = partition.clone();
         // An `Effort` limits the work and the memory of the search, which returns `None` if it needs more.
         let search = move |effort: Effort| {
-            effort.attempt(|allowance| {
-                searched.list_offset_within(spec, isolation, epoch, needs_leader, allowance)
-            })
+            effort.attempt(|allowance| searched.list_offset(spec, isolation, epoch, needs_leader, allowance))
         };
         // A brief effort comes first. Even that runs on the pool, because it reads old parts of the log.
         let brief = search.clone();

@@ -8,6 +8,7 @@ use kavka_io::disk::{Disk, OpenMode};
 use kavka_log::FetchIsolation;
 use kavka_metadata::{MetadataDelta, MetadataProvenance, MetadataPublisher};
 use kavka_protocol::records::metadata::MetadataRecord;
+use kavka_record::effort::Allowance;
 
 fn latest(fixture: &Fixture, topic: &str) -> Result<Option<OffsetResult>, ReplicaError> {
     fixture
@@ -18,6 +19,7 @@ fn latest(fixture: &Fixture, topic: &str) -> Result<Option<OffsetResult>, Replic
             Some(FetchIsolation::HighWatermark),
             None,
             true,
+            &Allowance::unlimited(),
         )
 }
 
@@ -101,11 +103,12 @@ fn running_broker_keeps_the_log_of_a_partition_that_a_snapshot_lacks() {
     fixture.publish(&before_growth);
     fixture.publish(&[added]);
     let entries = vec![(crate::TopicIdPartition::new(id(0), "t", 1), batch(b"value"))];
-    let appended = at_once(
-        fixture
-            .manager
-            .append_records(1_000, 1, false, entries, &Default::default()),
-    );
+    let appended =
+        at_once(
+            fixture
+                .manager
+                .append_records(1_000, 1, false, entries.into(), &Default::default()),
+        );
     assert!(appended.into_results()[0].1.error.is_none());
     let segment_in = |folder: &str| {
         let path = Path::new("/data").join(folder).join("00000000000000000000.log");
@@ -314,7 +317,7 @@ fn list_offsets_find_the_ends_and_time_stamps() {
             .manager
             .get_partition(&partition)
             .unwrap()
-            .list_offset(spec, isolation, Some(0), true)
+            .list_offset(spec, isolation, Some(0), true, &Allowance::unlimited())
             .unwrap()
     };
     let result = |timestamp, offset, leader_epoch| {
@@ -350,12 +353,13 @@ fn new_leader_behind_its_epochs_start_has_no_latest_offset_for_clients_yet() {
         Err(ReplicaError::OffsetNotAvailable { .. })
     ));
     let partition = topic_partition("t");
-    let of_follower =
-        fixture
-            .manager
-            .get_partition(&partition)
-            .unwrap()
-            .list_offset(OffsetSpec::Latest, None, None, true);
+    let of_follower = fixture.manager.get_partition(&partition).unwrap().list_offset(
+        OffsetSpec::Latest,
+        None,
+        None,
+        true,
+        &Allowance::unlimited(),
+    );
     assert_eq!(offset_of(of_follower), Some(1));
 }
 

@@ -26,8 +26,9 @@ use kavka_io::clock::{AtomicMonotonicMs, MonotonicMs};
 use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
 
+use kavka_concepts::TopicPartition;
 use kavka_io::threads::{self, Worker};
-use kavka_log::{LogError, LogManager, Retention, TopicPartition, UnifiedLog};
+use kavka_log::{LogError, LogManager, Retention, UnifiedLog};
 
 use crate::hosting::hosted_partitions::HostedPartition;
 use crate::{Partition, ReplicaError, ReplicaManager};
@@ -554,6 +555,7 @@ impl ReplicaManager {
         self.context.dynamic_rate(RATE_CONFIG).map(|rate| rate.max(1))
     }
 
+    #[cfg(test)]
     pub fn moving_replicas(&self) -> usize {
         self.moves.state.lock().moves.len()
     }

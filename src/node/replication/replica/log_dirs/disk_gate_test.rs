@@ -7,11 +7,12 @@ use uuid::Uuid;
 
 use super::*;
 use crate::test_support::{NODE, TestClock, batch, change, id, publish_to, topic, topic_partition};
-use crate::{FetchIsolation, OffsetSpec, ReplicaManager, ReplicaManagerConfig, TopicIdPartition};
+use crate::{OffsetSpec, ReplicaManager, ReplicaManagerConfig, TopicIdPartition};
+use kavka_config::LogConfig;
 use kavka_io::clock::SystemClock;
 use kavka_io::sim_disk::SimDisk;
 use kavka_io::stalling_disk::{StallingCall, StallingDisk};
-use kavka_log::{LogConfig, LogManager, LogManagerConfig, VerificationRequest};
+use kavka_log::{FetchIsolation, LogManager, LogManagerConfig, VerificationRequest};
 use kavka_metadata::MetadataCache;
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -255,7 +256,9 @@ impl TwoDirs {
         self.runtime.spawn(async move {
             let entries = vec![(TopicIdPartition::new(Uuid::nil(), name, 0), batch(b"value"))];
             let guards = Default::default();
-            let appended = manager.append_records(30_000, 1, false, entries, &guards).await;
+            let appended = manager
+                .append_records(30_000, 1, false, entries.into(), &guards)
+                .await;
             let result = appended.into_results().remove(0).1;
             assert!(result.error.is_none(), "{result:?}");
             result.base_offset

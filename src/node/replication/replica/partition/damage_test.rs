@@ -10,6 +10,7 @@ use crate::test_support::*;
 use crate::{DivergingEpoch, FetchParams, OffsetSpec, Partition, ReplicaError};
 use kavka_io::disk::Disk;
 use kavka_protocol::ErrorCode;
+use kavka_record::effort::Allowance;
 
 const FILE: &str = "/data/t-0/00000000000000000000.log";
 
@@ -32,7 +33,7 @@ fn consume(partition: &Partition, offset: i64) -> Result<usize, ReplicaError> {
         max_bytes: 1 << 20,
         min_one_batch: true,
     };
-    let read = partition.fetch_records(&params, &fetch_from("t", offset).1, limits, true)?;
+    let read = partition.fetch_records(&params, &fetch_from("t", offset).1, limits, true, None)?;
     Ok(read.data.records_size())
 }
 
@@ -43,7 +44,13 @@ fn whoever_meets_damage_is_told_to_retry_and_makes_the_leader_hand_over() {
         |partition| partition.read_for_coordinator(0, 1 << 20).unwrap_err(),
         |partition| {
             partition
-                .list_offset(OffsetSpec::Timestamp(0), None, None, true)
+                .list_offset(
+                    OffsetSpec::Timestamp(0),
+                    None,
+                    None,
+                    true,
+                    &Allowance::unlimited(),
+                )
                 .unwrap_err()
         },
     ];

@@ -8,6 +8,7 @@ use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::sim_disk::SimOperation;
 use kavka_log::FetchIsolation;
 use kavka_protocol::records::metadata::{ConfigRecord, RegisterBrokerRecord};
+use kavka_record::effort::Allowance;
 use kavka_record::{BatchBuilder, BatchOptions};
 
 fn append(brokers: &Brokers, leader_epoch: i32, fetch_offset: i64, records: Bytes) -> LogUpdate {
@@ -165,7 +166,13 @@ fn new_leader_does_not_report_an_end_below_the_one_that_consumers_saw() {
     let latest = |id, isolation| {
         brokers
             .partition(id)
-            .list_offset(OffsetSpec::Latest, Some(isolation), None, true)
+            .list_offset(
+                OffsetSpec::Latest,
+                Some(isolation),
+                None,
+                true,
+                &Allowance::unlimited(),
+            )
             .map(|found| found.unwrap().offset)
     };
     brokers.node(1).fill("t", b"one");

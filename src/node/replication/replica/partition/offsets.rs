@@ -1,7 +1,8 @@
 //! Looks up a partition's offsets: by time or position (ListOffsets), and by leader epoch.
 
 use super::Partition;
-use crate::{FetchIsolation, OffsetResult, OffsetSpec, ReplicaError};
+use crate::{OffsetResult, OffsetSpec, ReplicaError};
+use kavka_log::FetchIsolation;
 use kavka_record::NO_TIMESTAMP;
 use kavka_record::effort::Allowance;
 
@@ -27,25 +28,9 @@ impl Partition {
     }
 
     /// Returns `None` if no record matches. `isolation` is `None` for followers and the debugging consumer.
-    /// Without `needs_leader`, a follower answers too.
+    /// Without `needs_leader`, a follower answers too. A search by time gives up when it has done the work
+    /// that `allowance` permits.
     pub fn list_offset(
-        &self,
-        spec: OffsetSpec,
-        isolation: Option<FetchIsolation>,
-        current_leader_epoch: Option<i32>,
-        needs_leader: bool,
-    ) -> Result<Option<OffsetResult>, ReplicaError> {
-        self.list_offset_within(
-            spec,
-            isolation,
-            current_leader_epoch,
-            needs_leader,
-            &Allowance::unlimited(),
-        )
-    }
-
-    /// Like `list_offset`, but a search by time gives up when it has done the work that `allowance` permits.
-    pub(crate) fn list_offset_within(
         &self,
         spec: OffsetSpec,
         isolation: Option<FetchIsolation>,

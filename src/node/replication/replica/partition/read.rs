@@ -11,9 +11,9 @@ use parking_lot::MutexGuard;
 use super::Partition;
 use crate::isr::replica_state::{PartitionState, UNKNOWN_BROKER_EPOCH};
 use crate::sessions::idle_fetches::{IdleFetchesGuard, LastRequestTime};
-use crate::{DivergingEpoch, FetchIsolation, FetchParams, FetchPartition, FetchPartitionData, ReplicaError};
+use crate::{DivergingEpoch, FetchParams, FetchPartition, FetchPartitionData, ReplicaError};
 use kavka_io::no_wait;
-use kavka_log::{FetchDataInfo, LogError, LogOffsetMetadata, UnifiedLog};
+use kavka_log::{FetchDataInfo, FetchIsolation, LogError, LogOffsetMetadata, UnifiedLog};
 
 /// How much room the response has left for a partition.
 #[derive(Debug, Clone, Copy)]
@@ -75,19 +75,10 @@ impl<'a> ReadMode<'a> {
 impl Partition {
     /// A fetch that has waited reads again with `is_first_read` false. The follower's position was noted at
     /// the first read, and is not noted again.
-    pub(crate) fn fetch_records(
-        &self,
-        params: &FetchParams,
-        request: &FetchPartition,
-        limits: ReadLimits,
-        is_first_read: bool,
-    ) -> Result<PartitionRead, ReplicaError> {
-        self.fetch_records_waking(params, request, limits, is_first_read, None)
-    }
-
-    /// Like `fetch_records`. If records must first be downloaded from remote storage, the end of the
-    /// download wakes `waker`. Without a `waker`, it wakes the fetches that wait for this partition.
-    pub fn fetch_records_waking(
+    ///
+    /// If records must first be downloaded from remote storage, the end of the download wakes `waker`.
+    /// Without a `waker`, it wakes the fetches that wait for this partition.
+    pub fn fetch_records(
         &self,
         params: &FetchParams,
         request: &FetchPartition,
@@ -152,7 +143,7 @@ impl Partition {
             return Ok(Some(PartitionRead::urgent(data)));
         }
         let (offset, isolation) = (request.fetch_offset, params.isolation);
-        let read = || match params.hides_fillers() {
+        let read = || match params.hides_fillers {
             true => log.read_without_fillers(offset, limits.max_bytes, isolation, limits.min_one_batch),
             false => log.read(offset, limits.max_bytes, isolation, limits.min_one_batch),
         };
@@ -537,7 +528,7 @@ mod read_test {
             let (params, mut request) = (consumer(0, 1), fetch_from("t", 0).1);
             while !producer.is_finished() {
                 let data = partition
-                    .fetch_records(&params, &request, limits, true)
+                    .fetch_records(&params, &request, limits, true, None)
                     .unwrap()
                     .data;
                 request.fetch_offset += data.records.len() as i64;

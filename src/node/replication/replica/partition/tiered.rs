@@ -12,9 +12,11 @@ use super::Partition;
 use super::read::{PartitionRead, ReadLimits, offsets_of};
 use crate::tiering::RemoteFetch;
 use crate::waiting::purgatory::WaitList;
-use crate::{FetchIsolation, FetchParams, OffsetResult, OffsetSpec, ReplicaError};
-use kavka_log::{FILLER_SKIPS_MAX, FetchDataInfo, LocalBeginning, LogError, UnifiedLog, hide_fillers};
-use kavka_metadata::PartitionRegistration;
+use crate::{FetchParams, OffsetResult, OffsetSpec, ReplicaError};
+use kavka_log::{
+    FILLER_SKIPS_MAX, FetchDataInfo, FetchIsolation, LocalBeginning, LogError, UnifiedLog, hide_fillers,
+};
+use kavka_metadata::partition::PartitionRegistration;
 use kavka_telemetry::warn;
 
 const FRUITLESS_JOINS_MAX: u32 = 3;
@@ -35,7 +37,7 @@ fn read_past_fillers(
     read_at: impl Fn(i64) -> Option<PartitionRead>,
 ) -> Option<PartitionRead> {
     let (mut read, mut skips) = (read_at(offset)?, 0..FILLER_SKIPS_MAX);
-    while params.hides_fillers()
+    while params.hides_fillers
         && skips.next().is_some()
         && let Some(behind_fillers) = hide_fillers(&mut read.data.records)
     {

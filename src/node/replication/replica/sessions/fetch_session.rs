@@ -6,21 +6,15 @@
 //! `max.incremental.fetch.session.cache.slots` limits the number of sessions. As in Kafka, they are split
 //! into eight shards, each with its share of the slots and of the session ids. Followers' sessions are
 //! privileged: they can evict those of consumers.
-//!
-//! The public methods take and return whole lists of partitions. A running node takes the same steps one
-//! partition at a time, in `open_fetch`. A test checks that both ways give the same results.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::panic::AssertUnwindSafe;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kavka_io::clock::MonotonicMs;
 use uuid::Uuid;
 
-use super::session_partitions::{
-    OwnKeyMap, PartitionNumber, SessionKey, SessionPartitions, ToldOffsets, is_quiet,
-};
-use crate::{FetchPartition, FetchPartitionData, IdlePartitions, PartitionKey, TopicIdPartition};
+use super::session_partitions::{OwnKeyMap, PartitionNumber, SessionPartitions, ToldOffsets};
+use crate::{FetchPartition, FetchPartitionData, IdlePartitions, TopicIdPartition};
 
 pub const INVALID_SESSION_ID: i32 = 0;
 pub const INITIAL_EPOCH: i32 = 0;
@@ -72,6 +66,7 @@ pub struct SessionPartition {
 }
 
 impl SessionPartition {
+    #[cfg(test)]
     pub(crate) fn of(id: TopicIdPartition) -> Self {
         Self {
             topic_id: id.topic_id,
@@ -102,22 +97,6 @@ pub enum SessionError {
     TopicId,
 }
 
-/// The partitions that a request has to read, after its session has been looked up.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum FetchContext {
-    Error(SessionError),
-    /// The fetcher wants no session.
-    Sessionless(Vec<(SessionPartition, FetchPartition)>),
-    /// The fetcher wants a new session. It is created with the response, if there is room.
-    Full(Vec<(SessionPartition, FetchPartition)>),
-    /// The session's partitions that are not idle, in the order in which to read them.
-    Incremental {
-        session_id: i32,
-        epoch: i32,
-        partitions: Vec<(SessionPartition, FetchPartition)>,
-    },
-}
-
 /// One partition's request and result.
 #[derive(Debug, Clone)]
 pub struct SessionResponse {
@@ -126,12 +105,16 @@ pub struct SessionResponse {
     pub data: FetchPartitionData,
 }
 
-/// What a request has turned out to be. The variants are those of [`FetchContext`].
-#[derive(Clone, Copy)]
+/// What a request has turned out to be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FetchKind {
+    /// The fetcher wants no session.
     Sessionless,
+    /// The fetcher wants a new session. It is created with the response, if there is room.
     Full,
-    Incremental { epoch: i32 },
+    Incremental {
+        epoch: i32,
+    },
 }
 
 /// What a request says about its session. `requested` must not hold a partition twice.
@@ -157,8 +140,7 @@ struct FetchSession {
     /// The number of partitions with which the session is entered in the eviction sets.
     cached_size: usize,
     /// What waits for news of the idle partitions. It is only kept here, so that it ends with the session.
-    /// No panic is caught here: the wrapper only keeps this field from making the shard lose `UnwindSafe`.
-    idle: Option<AssertUnwindSafe<Arc<IdlePartitions>>>,
+    idle: Option<Arc<IdlePartitions>>,
 }
 
 /// The lowest key is evicted first, so consumers go before followers, and small sessions before large ones.
@@ -225,45 +207,8 @@ impl FetchSessionShard {
         (self.sessions.len(), self.partitions, self.evictions)
     }
 
-    /// Applies a request to its session. `fetch` must not hold a partition twice.
-    pub fn new_context(
-        &mut self,
-        metadata: FetchMetadata,
-        uses_topic_ids: bool,
-        fetch: Vec<(SessionPartition, FetchPartition)>,
-        forgotten: &[SessionPartition],
-        topic_name: &dyn Fn(Uuid) -> Option<Arc<str>>,
-        now_ms: MonotonicMs,
-    ) -> FetchContext {
-        let request = SessionRequest {
-            metadata,
-            uses_topic_ids,
-            requested: &fetch,
-            forgotten,
-            now_ms,
-        };
-        match self.apply(request, &mut |_| {}) {
-            Err(error) => FetchContext::Error(error),
-            Ok(FetchKind::Sessionless) => FetchContext::Sessionless(fetch),
-            Ok(FetchKind::Full) => FetchContext::Full(fetch),
-            Ok(FetchKind::Incremental { epoch }) => {
-                let mut partitions = Vec::new();
-                if let Some(all) = self.partitions_mut(metadata.session_id) {
-                    all.for_each_active(topic_name, |cached| {
-                        partitions.push((cached.partition.clone(), cached.request))
-                    });
-                }
-                FetchContext::Incremental {
-                    session_id: metadata.session_id,
-                    epoch,
-                    partitions,
-                }
-            }
-        }
-    }
-
-    /// Like `new_context`, but it returns no list of the partitions. `on_named` gets each partition of the
-    /// session that the request names or forgets.
+    /// Applies a request to its session. `on_named` gets each partition of the session that the request names
+    /// or forgets.
     pub(super) fn apply(
         &mut self,
         request: SessionRequest<'_>,
@@ -402,39 +347,7 @@ impl FetchSessionShard {
         id
     }
 
-    /// Leaves in `answers` only those with news, and notes that the fetcher gets them. Returns the answers
-    /// that tell at most offsets, so that the caller may `park` their partitions. If another request has
-    /// advanced the session beyond `epoch` in the meantime, this empties `answers` and fails.
-    pub fn finish_incremental(
-        &mut self,
-        session_id: i32,
-        epoch: i32,
-        answers: &mut Vec<SessionResponse>,
-    ) -> Result<Vec<SessionResponse>, SessionError> {
-        let mut quiet = Vec::new();
-        let partitions = match self.partitions_at(session_id, epoch) {
-            Ok(Some(partitions)) => partitions,
-            // The session was evicted during the request. The response holds all that was read, as in Kafka.
-            Ok(None) => return Ok(quiet),
-            Err(error) => {
-                answers.clear();
-                return Err(error);
-            }
-        };
-        answers.retain(|answer| {
-            let Some(number) = partitions.number_if_active(&answer.partition) else {
-                return true;
-            };
-            if is_quiet(&answer.data) {
-                quiet.push(answer.clone());
-            }
-            // This notes that the fetcher gets the answer, and returns whether that is news.
-            partitions.tell(number, &answer.data)
-        });
-        Ok(quiet)
-    }
-
-    /// Returns the answers that [`Self::finish_incremental`] would keep, without changing the session.
+    /// Returns the answers that a response would hold, without changing the session.
     pub fn with_news(&self, session_id: i32, answers: &[SessionResponse]) -> Vec<SessionResponse> {
         let Some(FetchSession { partitions, .. }) = self.sessions.get(&session_id) else {
             return answers.to_vec();
@@ -446,48 +359,14 @@ impl FetchSessionShard {
         answers.iter().filter(has_news).cloned().collect()
     }
 
-    pub fn contains(&self, session_id: i32) -> bool {
-        self.sessions.contains_key(&session_id)
-    }
-
-    /// Leaves the partition out of the session's fetches until `unpark` or a request names it.
-    pub fn park(&mut self, session_id: i32, (topic_id, index): PartitionKey) {
-        if let Some(partitions) = self.partitions_mut(session_id)
-            && let Some(number) = partitions.number_of(&SessionKey::Id(topic_id.as_u128(), index))
-        {
-            partitions.park(number);
-        }
-    }
-
-    /// Makes the partitions active, and returns those that were idle, in the session's order.
-    pub fn unpark(
-        &mut self,
-        session_id: i32,
-        keys: &[PartitionKey],
-    ) -> Vec<(SessionPartition, FetchPartition)> {
-        let Some(partitions) = self.partitions_mut(session_id) else {
-            return Vec::new();
-        };
-        let mut by_place = BTreeMap::new();
-        for &(topic_id, index) in keys {
-            if let Some(number) = partitions.number_of(&SessionKey::Id(topic_id.as_u128(), index))
-                && let Some(cached) = partitions.unpark(number)
-            {
-                by_place.insert(cached.place, (cached.partition.clone(), cached.request));
-            }
-        }
-        by_place.into_values().collect()
-    }
-
     pub(super) fn set_idle_partitions(&mut self, session_id: i32, idle: Arc<IdlePartitions>) {
         if let Some(session) = self.sessions.get_mut(&session_id) {
-            session.idle = Some(AssertUnwindSafe(idle));
+            session.idle = Some(idle);
         }
     }
 
     pub(crate) fn idle_partitions(&self, session_id: i32) -> Option<Arc<IdlePartitions>> {
-        let AssertUnwindSafe(idle) = self.sessions.get(&session_id)?.idle.as_ref()?;
-        Some(idle.clone())
+        self.sessions.get(&session_id)?.idle.clone()
     }
 
     fn new_session_id(&self, random: &mut dyn FnMut() -> u32) -> i32 {

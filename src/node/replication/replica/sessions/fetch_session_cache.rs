@@ -61,9 +61,4 @@ impl FetchSessionCache {
         }
         (sessions, partitions, evictions)
     }
-
-    /// The partitions without news, which the session's fetches skip.
-    pub fn idle_partitions(&self, session_id: i32) -> Option<Arc<IdlePartitions>> {
-        self.shard_of(session_id).idle_partitions(session_id)
-    }
 }

@@ -13,12 +13,15 @@ use std::time::Duration;
 use fastrand::Rng;
 use kavka_io::clock::MonotonicMs;
 
-use crate::sessions::fetch_session::{FetchContext, FetchSessionShard, SessionPartition, SessionResponse};
+use crate::sessions::fetch_session::{
+    FetchKind, FetchSessionShard, SessionPartition, SessionRequest, SessionResponse,
+};
 use crate::sessions::test_session::{TestSession, read_all};
 use crate::test_brokers::partition_data;
 use crate::test_support::marker_batch;
 use crate::test_support::*;
-use crate::{FetchIsolation, FetchParams, FetchPartition, ReplicaManager, TopicIdPartition};
+use crate::{FetchParams, FetchPartition, ReplicaManager, TopicIdPartition};
+use kavka_log::FetchIsolation;
 use kavka_record::control_record::ControlRecordType;
 use kavka_record::{BatchOptions, Batches};
 use kavka_test_support::seeds::run_seeds;
@@ -168,17 +171,24 @@ impl ModelClient {
     ) -> (Vec<SessionResponse>, Vec<SessionResponse>) {
         request.metadata.session_id = *kafka_id;
         let (metadata, params) = (request.metadata, request.params);
-        let context = kafka.new_context(
+        let session_request = SessionRequest {
             metadata,
-            false,
-            request.requested,
-            &request.forgotten,
-            &|_| None,
-            MonotonicMs::at(0),
-        );
-        let (FetchContext::Full(partitions) | FetchContext::Incremental { partitions, .. }) = context else {
-            panic!("the fetch has no session");
+            uses_topic_ids: false,
+            requested: &request.requested,
+            forgotten: &request.forgotten,
+            now_ms: MonotonicMs::at(0),
         };
+        let mut partitions = Vec::new();
+        match kafka.apply(session_request, &mut |_| {}).unwrap() {
+            FetchKind::Sessionless => panic!("the fetch has no session"),
+            FetchKind::Full => partitions = request.requested,
+            FetchKind::Incremental { .. } => {
+                let session = kafka.partitions_mut(*kafka_id).unwrap();
+                session.for_each_active(&|_| None, |it| {
+                    partitions.push((it.partition.clone(), it.request))
+                });
+            }
+        }
         let full = read_all(manager, &params, partitions).await;
         let mut response = full.clone();
         if metadata.is_full() {
@@ -186,9 +196,14 @@ impl ModelClient {
         } else if request.is_throttled {
             return (Vec::new(), Vec::new());
         } else {
-            kafka
-                .finish_incremental(*kafka_id, metadata.epoch + 1, &mut response)
+            let session = kafka
+                .partitions_at(*kafka_id, metadata.epoch + 1)
+                .unwrap()
                 .unwrap();
+            response.retain(|answer| {
+                let number = session.number_if_active(&answer.partition).unwrap();
+                session.tell(number, &answer.data)
+            });
         }
         (full, response)
     }

@@ -1,11 +1,16 @@
 //! The table of KIP-227's cases.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use uuid::Uuid;
 
 use super::*;
-use crate::ReplicaError;
+use crate::sessions::idle_partitions::{FetchSender, SessionFetch};
+use crate::test_support::{Fixture, consumer, follower};
+use crate::waiting::delayed_fetch::FetchWork;
+use crate::{FetchParams, ReplicaError};
+use kavka_security::Principal;
 
 const NOW: i64 = 1_000_000;
 
@@ -93,19 +98,102 @@ fn create(shard: &mut FetchSessionShard, privileged: bool, partitions: &[Session
     shard.maybe_create(privileged, uses_ids, &answers, &mut random, MonotonicMs::at(now))
 }
 
+type Requested = (SessionPartition, FetchPartition);
+
+/// Returns the kind of the fetch, and what it reads of its session.
+fn apply(
+    shard: &mut FetchSessionShard,
+    metadata: FetchMetadata,
+    uses_topic_ids: bool,
+    (requested, forgotten): (&[Requested], &[SessionPartition]),
+    topic_name: &dyn Fn(Uuid) -> Option<Arc<str>>,
+    now: i64,
+) -> Result<(FetchKind, Vec<Requested>), SessionError> {
+    let request = SessionRequest {
+        metadata,
+        uses_topic_ids,
+        requested,
+        forgotten,
+        now_ms: MonotonicMs::at(now),
+    };
+    let (kind, mut active) = (shard.apply(request, &mut |_| {})?, Vec::new());
+    if let Some(all) = shard.partitions_mut(metadata.session_id) {
+        all.for_each_active(topic_name, |it| active.push((it.partition.clone(), it.request)));
+    }
+    Ok((kind, active))
+}
+
 fn incremental(shard: &mut FetchSessionShard, id: i32, epoch: i32) -> Vec<SessionPartition> {
-    match shard.new_context(
-        metadata(id, epoch),
-        false,
-        Vec::new(),
-        &[],
-        &no_names,
-        MonotonicMs::at(NOW),
-    ) {
-        FetchContext::Incremental { partitions, .. } => {
-            partitions.into_iter().map(|(partition, _)| partition).collect()
+    let (kind, active) = apply(shard, metadata(id, epoch), false, (&[], &[]), &no_names, NOW).unwrap();
+    assert_eq!(kind, FetchKind::Incremental { epoch: epoch + 1 });
+    active.into_iter().map(|(partition, _)| partition).collect()
+}
+
+/// A session of a broker, for which the test says what the reads have found. The broker has none of its
+/// partitions, so none becomes idle.
+struct ScriptedSession {
+    fixture: Fixture,
+    params: FetchParams,
+    next: FetchMetadata,
+}
+
+impl ScriptedSession {
+    fn new(params: FetchParams, answers: &[SessionResponse]) -> Self {
+        let fixture = Fixture::new();
+        let sessions = fixture.manager.fetch_sessions();
+        let id = sessions.maybe_create(&params, false, answers, MonotonicMs::at(NOW));
+        let next = metadata(id, 1);
+        Self {
+            fixture,
+            params,
+            next,
         }
-        other => panic!("{other:?}"),
+    }
+
+    fn of_consumer(partitions: &[SessionPartition]) -> Self {
+        let answers = partitions.iter().map(|it| answer(it.clone(), data(5)));
+        Self::new(consumer(0, 1), &Vec::from_iter(answers))
+    }
+
+    fn begin(&mut self) -> (SessionFetch, FetchWork) {
+        let manager = &self.fixture.manager;
+        let request = SessionRequest {
+            metadata: self.next,
+            uses_topic_ids: false,
+            requested: &[],
+            forgotten: &[],
+            now_ms: MonotonicMs::at(NOW),
+        };
+        let sender = FetchSender {
+            principal: &Principal::anonymous(),
+            address: Ipv4Addr::LOCALHOST.into(),
+            image: &manager.metadata.image(),
+        };
+        self.next.epoch += 1;
+        let (_, begun) = manager.begin_fetch(request, &self.params, sender).unwrap();
+        begun.unwrap()
+    }
+
+    /// Returns the partitions of the response to a fetch that has found `answers`.
+    fn finish(
+        &self,
+        (fetch, mut work): (SessionFetch, FetchWork),
+        answers: &[SessionResponse],
+    ) -> Result<Vec<SessionPartition>, SessionError> {
+        work.partitions.retain_mut(|fetched| {
+            let found = answers.iter().find(|it| it.partition == fetched.answer.partition);
+            found.map(|found| fetched.answer = found.clone()).is_some()
+        });
+        assert_eq!(work.partitions.len(), answers.len());
+        fetch.finish(&self.fixture.manager, &mut work.partitions)?;
+        Ok(Vec::from_iter(
+            work.partitions.into_iter().map(|it| it.answer.partition),
+        ))
+    }
+
+    fn fetch(&mut self, answers: &[SessionResponse]) -> Vec<SessionPartition> {
+        let begun = self.begin();
+        self.finish(begun, answers).unwrap()
     }
 }
 
@@ -120,39 +208,33 @@ fn next_epoch_wraps_to_one_and_keeps_the_final_one() {
 #[test]
 fn full_request_with_epoch_zero_asks_for_a_session_and_with_minus_one_for_none() {
     let mut shard = FetchSessionShard::new(0, 80);
-    let fetch = vec![(named("a", 0), from(3))];
-    let full = shard.new_context(
-        metadata(0, 0),
-        false,
-        fetch.clone(),
-        &[],
-        &no_names,
-        MonotonicMs::at(NOW),
-    );
-    assert_eq!(full, FetchContext::Full(fetch.clone()));
-    let none = shard.new_context(
+    let fetch = [(named("a", 0), from(3))];
+    let full = apply(&mut shard, metadata(0, 0), false, (&fetch, &[]), &no_names, NOW);
+    assert_eq!(full, Ok((FetchKind::Full, vec![])));
+    let none = apply(
+        &mut shard,
         FetchMetadata::LEGACY,
         false,
-        fetch.clone(),
-        &[],
+        (&fetch, &[]),
         &no_names,
-        MonotonicMs::at(NOW),
+        NOW,
     );
-    assert_eq!(none, FetchContext::Sessionless(fetch));
+    assert_eq!(none, Ok((FetchKind::Sessionless, vec![])));
 }
 
 #[test]
 fn full_request_naming_a_session_closes_it() {
     for epoch in [INITIAL_EPOCH, FINAL_EPOCH] {
         let (mut shard, id) = shard_with(10, &[named("a", 0)]);
-        shard.new_context(
+        apply(
+            &mut shard,
             metadata(id, epoch),
             false,
-            vec![(named("a", 0), from(3))],
-            &[],
+            (&[(named("a", 0), from(3))], &[]),
             &no_names,
-            MonotonicMs::at(NOW),
-        );
+            NOW,
+        )
+        .unwrap();
         assert_eq!(shard.counts(), (0, 0, 0), "epoch {epoch}");
     }
 }
@@ -160,30 +242,16 @@ fn full_request_naming_a_session_closes_it() {
 #[test]
 fn unknown_session_is_not_found() {
     let (mut shard, id) = shard_with(10, &[named("a", 0)]);
-    let context = shard.new_context(
-        metadata(id + 1, 1),
-        false,
-        vec![],
-        &[],
-        &no_names,
-        MonotonicMs::at(NOW),
-    );
-    assert_eq!(context, FetchContext::Error(SessionError::IdNotFound));
+    let applied = apply(&mut shard, metadata(id + 1, 1), false, (&[], &[]), &no_names, NOW);
+    assert_eq!(applied, Err(SessionError::IdNotFound));
 }
 
 #[test]
 fn epoch_out_of_turn_is_invalid_and_changes_nothing() {
     let (mut shard, id) = shard_with(10, &[named("a", 0)]);
     for epoch in [2, 5] {
-        let context = shard.new_context(
-            metadata(id, epoch),
-            false,
-            vec![],
-            &[],
-            &no_names,
-            MonotonicMs::at(NOW),
-        );
-        assert_eq!(context, FetchContext::Error(SessionError::InvalidEpoch));
+        let applied = apply(&mut shard, metadata(id, epoch), false, (&[], &[]), &no_names, NOW);
+        assert_eq!(applied, Err(SessionError::InvalidEpoch));
     }
     assert_eq!(incremental(&mut shard, id, 1), [named("a", 0)]);
     assert_eq!(incremental(&mut shard, id, 2), [named("a", 0)]);
@@ -192,68 +260,47 @@ fn epoch_out_of_turn_is_invalid_and_changes_nothing() {
 #[test]
 fn request_by_id_in_a_session_by_name_is_a_topic_id_error_and_the_other_way_round() {
     let (mut shard, id) = shard_with(10, &[named("a", 0)]);
-    let context = shard.new_context(
-        metadata(id, 1),
-        true,
-        vec![],
-        &[],
-        &no_names,
-        MonotonicMs::at(NOW),
-    );
-    assert_eq!(context, FetchContext::Error(SessionError::TopicId));
+    let applied = apply(&mut shard, metadata(id, 1), true, (&[], &[]), &no_names, NOW);
+    assert_eq!(applied, Err(SessionError::TopicId));
 
     let (mut shard, id) = shard_with(10, &[by_id(7, Some("a"), 0)]);
-    let context = shard.new_context(
-        metadata(id, 1),
-        false,
-        vec![],
-        &[],
-        &no_names,
-        MonotonicMs::at(NOW),
-    );
-    assert_eq!(context, FetchContext::Error(SessionError::TopicId));
+    let applied = apply(&mut shard, metadata(id, 1), false, (&[], &[]), &no_names, NOW);
+    assert_eq!(applied, Err(SessionError::TopicId));
 }
 
 #[test]
 fn incremental_request_adds_updates_and_forgets() {
     let (mut shard, id) = shard_with(10, &[named("a", 0), named("b", 0), named("c", 0)]);
-    let fetch = vec![(named("b", 0), from(9)), (named("d", 1), from(4))];
-    let context = shard.new_context(
+    let fetch = [(named("b", 0), from(9)), (named("d", 1), from(4))];
+    let applied = apply(
+        &mut shard,
         metadata(id, 1),
         false,
-        fetch,
-        &[named("a", 0)],
+        (&fetch, &[named("a", 0)]),
         &no_names,
-        MonotonicMs::at(NOW),
+        NOW,
     );
     let expected = vec![
         (named("b", 0), from(9)),
         (named("c", 0), from(0)),
         (named("d", 1), from(4)),
     ];
-    assert_eq!(
-        context,
-        FetchContext::Incremental {
-            session_id: id,
-            epoch: 2,
-            partitions: expected
-        }
-    );
+    assert_eq!(applied, Ok((FetchKind::Incremental { epoch: 2 }, expected)));
     assert_eq!(shard.counts().1, 3);
 }
 
 #[test]
 fn forgetting_all_closes_the_session() {
     let (mut shard, id) = shard_with(10, &[named("a", 0)]);
-    let context = shard.new_context(
+    let applied = apply(
+        &mut shard,
         metadata(id, 1),
         false,
-        vec![],
-        &[named("a", 0)],
+        (&[], &[named("a", 0)]),
         &no_names,
-        MonotonicMs::at(NOW),
+        NOW,
     );
-    assert_eq!(context, FetchContext::Sessionless(vec![]));
+    assert_eq!(applied, Ok((FetchKind::Sessionless, vec![])));
     assert_eq!(shard.counts(), (0, 0, 0));
 }
 
@@ -261,44 +308,37 @@ fn forgetting_all_closes_the_session() {
 fn name_unknown_at_first_is_resolved_later_and_is_the_same_partition() {
     let (mut shard, id) = shard_with(10, &[by_id(7, None, 0)]);
     let names = |topic_id: Uuid| (topic_id == Uuid::from_u128(7)).then(|| Arc::from("late"));
-    let context = shard.new_context(metadata(id, 1), true, vec![], &[], &names, MonotonicMs::at(NOW));
+    let applied = apply(&mut shard, metadata(id, 1), true, (&[], &[]), &names, NOW);
     let expected = vec![(by_id(7, Some("late"), 0), from(0))];
-    assert_eq!(
-        context,
-        FetchContext::Incremental {
-            session_id: id,
-            epoch: 2,
-            partitions: expected
-        }
-    );
+    assert_eq!(applied, Ok((FetchKind::Incremental { epoch: 2 }, expected)));
 
     // Named by the client now, it is no second partition.
-    let fetch = vec![(by_id(7, Some("late"), 0), from(8))];
-    shard.new_context(metadata(id, 2), true, fetch, &[], &no_names, MonotonicMs::at(NOW));
+    let fetch = [(by_id(7, Some("late"), 0), from(8))];
+    apply(&mut shard, metadata(id, 2), true, (&fetch, &[]), &no_names, NOW).unwrap();
     assert_eq!(shard.counts().1, 1);
     // And its name is not needed to forget it.
-    shard.new_context(
+    apply(
+        &mut shard,
         metadata(id, 3),
         true,
-        vec![],
-        &[by_id(7, None, 0)],
+        (&[], &[by_id(7, None, 0)]),
         &no_names,
-        MonotonicMs::at(NOW),
-    );
+        NOW,
+    )
+    .unwrap();
     assert_eq!(shard.counts().0, 0);
 }
 
 #[test]
 fn answer_leaves_out_what_did_not_change() {
     let partitions: Vec<_> = (0..7).map(|partition| named("a", partition)).collect();
-    let (mut shard, id) = shard_with(10, &partitions);
-    incremental(&mut shard, id, 1);
+    let mut session = ScriptedSession::of_consumer(&partitions);
     let failed = FetchPartitionData::failed(ReplicaError::UnknownTopicId);
     let diverging = crate::fetch::DivergingEpoch {
         epoch: 1,
         end_offset: 2,
     };
-    let mut answers = vec![
+    let answers = [
         answer(named("a", 0), data(5)),
         answer(named("a", 1), with_records(5)),
         answer(named("a", 2), data(6)),
@@ -325,13 +365,11 @@ fn answer_leaves_out_what_did_not_change() {
             },
         ),
     ];
-    shard.finish_incremental(id, 2, &mut answers).unwrap();
-    let sent: Vec<_> = answers.iter().map(|answer| answer.partition.partition).collect();
+    let sent: Vec<_> = session.fetch(&answers).iter().map(|it| it.partition).collect();
     assert_eq!(sent, [1, 2, 3, 4, 5, 6]);
 
     // The same again: only what must always be sent, and nothing that was just told.
-    incremental(&mut shard, id, 2);
-    let mut answers = vec![
+    let answers = [
         answer(named("a", 2), data(6)),
         answer(
             named("a", 3),
@@ -341,28 +379,20 @@ fn answer_leaves_out_what_did_not_change() {
             },
         ),
     ];
-    shard.finish_incremental(id, 3, &mut answers).unwrap();
-    assert!(answers.is_empty());
+    assert!(session.fetch(&answers).is_empty());
 }
 
 #[test]
 fn error_gone_is_told_even_if_nothing_else_changed() {
-    let (mut shard, id) = shard_with(10, &[named("a", 0)]);
-    incremental(&mut shard, id, 1);
+    let mut session = ScriptedSession::of_consumer(&[named("a", 0)]);
     let failed = FetchPartitionData::failed(ReplicaError::UnknownTopicId);
-    shard
-        .finish_incremental(id, 2, &mut vec![answer(named("a", 0), failed)])
-        .unwrap();
-    incremental(&mut shard, id, 2);
-    let mut answers = vec![answer(named("a", 0), data(5))];
-    shard.finish_incremental(id, 3, &mut answers).unwrap();
-    assert_eq!(answers.len(), 1);
+    session.fetch(&[answer(named("a", 0), failed)]);
+    assert_eq!(session.fetch(&[answer(named("a", 0), data(5))]).len(), 1);
 }
 
 #[test]
 fn high_watermark_is_told_again_after_a_divergence() {
-    let (mut shard, id) = shard_with(10, &[named("a", 0)]);
-    incremental(&mut shard, id, 1);
+    let mut session = ScriptedSession::of_consumer(&[named("a", 0)]);
     let diverging = crate::fetch::DivergingEpoch {
         epoch: 1,
         end_offset: 5,
@@ -374,49 +404,43 @@ fn high_watermark_is_told_again_after_a_divergence() {
         };
         vec![answer(named("a", 0), data)]
     };
-    let is_told = |shard: &mut FetchSessionShard, id, epoch| {
-        incremental(shard, id, epoch);
-        let mut answers = vec![answer(named("a", 0), data(5))];
-        shard.finish_incremental(id, epoch + 1, &mut answers).unwrap();
-        !answers.is_empty()
-    };
-    shard.finish_incremental(id, 2, &mut diverged()).unwrap();
-    assert!(is_told(&mut shard, id, 2) && !is_told(&mut shard, id, 3));
+    let is_told =
+        |session: &mut ScriptedSession| !session.fetch(&[answer(named("a", 0), data(5))]).is_empty();
+    session.fetch(&diverged());
+    assert!(is_told(&mut session) && !is_told(&mut session));
 
     // A follower that has just started learns of the divergence in the response that creates its session.
-    let mut shard = FetchSessionShard::new(0, 10 * SHARDS as usize);
-    let id = shard.maybe_create(true, false, &diverged(), &mut || 7, MonotonicMs::at(NOW));
-    assert!(is_told(&mut shard, id, 1) && !is_told(&mut shard, id, 2));
+    let mut session = ScriptedSession::new(follower(2, 0), &diverged());
+    assert!(is_told(&mut session) && !is_told(&mut session));
 }
 
 #[test]
 fn partition_with_records_is_read_last_the_next_time() {
-    let (mut shard, id) = shard_with(10, &[named("a", 0), named("b", 0), named("c", 0)]);
-    incremental(&mut shard, id, 1);
-    let mut answers = vec![
+    let mut session = ScriptedSession::of_consumer(&[named("a", 0), named("b", 0), named("c", 0)]);
+    let answers = [
         answer(named("a", 0), with_records(9)),
         // A new high watermark alone does not cost a partition its place.
         answer(named("b", 0), data(9)),
         answer(named("c", 0), data(5)),
     ];
-    shard.finish_incremental(id, 2, &mut answers).unwrap();
+    session.fetch(&answers);
+    let (_, work) = session.begin();
     assert_eq!(
-        incremental(&mut shard, id, 2),
+        Vec::from_iter(work.partitions.into_iter().map(|it| it.answer.partition)),
         [named("b", 0), named("c", 0), named("a", 0)]
     );
 }
 
 #[test]
 fn answer_to_a_request_that_another_overtook_is_an_epoch_error_without_partitions() {
-    let (mut shard, id) = shard_with(10, &[named("a", 0)]);
-    incremental(&mut shard, id, 1);
-    incremental(&mut shard, id, 2);
-    let mut answers = vec![answer(named("a", 0), with_records(9))];
+    let mut session = ScriptedSession::of_consumer(&[named("a", 0)]);
+    let overtaken = session.begin();
+    session.begin();
+    let answers = [answer(named("a", 0), with_records(9))];
     assert_eq!(
-        shard.finish_incremental(id, 2, &mut answers).err(),
-        Some(SessionError::InvalidEpoch)
+        session.finish(overtaken, &answers),
+        Err(SessionError::InvalidEpoch)
     );
-    assert!(answers.is_empty());
 }
 
 #[test]
@@ -443,14 +467,7 @@ fn session_unused_for_long_gives_way_to_anyone() {
 fn session_in_use_but_not_young_gives_way_to_a_larger_one_only() {
     let (mut shard, id) = shard_with(1, &[named("a", 0), named("b", 0)]);
     let later = NOW + MIN_EVICTION_MS + 1;
-    shard.new_context(
-        metadata(id, 1),
-        false,
-        vec![],
-        &[],
-        &no_names,
-        MonotonicMs::at(later),
-    );
+    apply(&mut shard, metadata(id, 1), false, (&[], &[]), &no_names, later).unwrap();
     assert_eq!(
         create(&mut shard, false, &[named("c", 0)], later),
         INVALID_SESSION_ID
@@ -511,16 +528,9 @@ fn names_that_no_topic_can_have_are_not_remembered() {
     );
     let id = create(&mut shard, false, &[named(&long[1..], 0)], NOW);
     assert_ne!(id, INVALID_SESSION_ID);
-    let grown = vec![(named(&long, 0), from(0))];
-    let context = shard.new_context(
-        metadata(id, 1),
-        false,
-        grown,
-        &[],
-        &no_names,
-        MonotonicMs::at(NOW),
-    );
-    assert_eq!(context, FetchContext::Error(SessionError::IdNotFound));
+    let grown = [(named(&long, 0), from(0))];
+    let applied = apply(&mut shard, metadata(id, 1), false, (&grown, &[]), &no_names, NOW);
+    assert_eq!(applied, Err(SessionError::IdNotFound));
     assert_eq!(shard.counts(), (0, 0, 1));
 }
 
@@ -536,16 +546,16 @@ fn partitions_beyond_the_bound_are_not_remembered() {
     assert_ne!(small, INVALID_SESSION_ID);
     assert_eq!(create(&mut shard, true, &partitions(1), NOW), INVALID_SESSION_ID);
 
-    let grown = vec![(named("u", 0), from(0))];
-    let context = shard.new_context(
+    let grown = [(named("u", 0), from(0))];
+    let applied = apply(
+        &mut shard,
         metadata(small, 1),
         false,
-        grown,
-        &[],
+        (&grown, &[]),
         &no_names,
-        MonotonicMs::at(NOW),
+        NOW,
     );
-    assert_eq!(context, FetchContext::Error(SessionError::IdNotFound));
+    assert_eq!(applied, Err(SessionError::IdNotFound));
     assert_eq!(shard.counts(), (1, SHARD_PARTITIONS_MAX - 5, 1));
 
     // What nobody uses any more makes room.
@@ -572,13 +582,14 @@ fn session_keeps_no_room_for_the_partitions_that_it_has_forgotten() {
     let many = Vec::from_iter((0..10_000).map(|index| named("made-up", index)));
     let requested = many.iter().map(|partition| (partition.clone(), first.request));
     let metadata = FetchMetadata { session_id, epoch: 1 };
-    shard.new_context(
+    apply(
+        &mut shard,
         metadata,
         false,
-        requested.collect(),
-        &many,
+        (&Vec::from_iter(requested), &many),
         &|_| None,
-        MonotonicMs::at(0),
-    );
+        0,
+    )
+    .unwrap();
     assert!(shard.partitions_mut(session_id).unwrap().room() < 10);
 }

@@ -18,9 +18,9 @@
 //! (`idle_fetches`).
 //!
 //! The order of locks is `watched`, the session's shard, and then the locks of a partition. Of the last,
-//! `park` takes only those that are never held during file work. A request holds `watched` from its check of
-//! the session's epoch until it has made its changes. So a request changes nothing once a later request of
-//! its session has arrived.
+//! `park_if_unchanged` takes only those that are never held during file work. A request holds `watched` from
+//! its check of the session's epoch until it has made its changes. So a request changes nothing once a later
+//! request of its session has arrived.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -30,14 +30,13 @@ use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 use super::fetch_session::{
-    FetchKind, FetchMetadata, FetchSessionShard, INITIAL_EPOCH, SessionError, SessionPartition,
-    SessionRequest, SessionResponse,
+    FetchKind, FetchMetadata, FetchSessionShard, INITIAL_EPOCH, SessionError, SessionRequest, SessionResponse,
 };
 use super::idle_fetches::{IdleFetchesGuard, LastRequestTime};
-use super::session_partitions::{CachedPartition, OwnKeyMap, PartitionNumber, SessionKey, is_quiet};
+use super::session_partitions::{CachedPartition, OwnKeyMap, PartitionNumber, is_quiet};
 use crate::waiting::delayed_fetch::{FetchWork, FetchedPartition};
 use crate::waiting::purgatory::{ChangedPartitions, ForwardingGuard, Waiter, WatchGuard};
-use crate::{FetchParams, FetchPartition, ReplicaError, ReplicaManager};
+use crate::{FetchParams, ReplicaError, ReplicaManager};
 use kavka_collections::shared_map::SharedMap;
 use kavka_metadata::{BrokerRegistration, MetadataImage};
 use kavka_security::Principal;
@@ -92,8 +91,8 @@ impl SessionReader {
         };
         let is_same_replica =
             (params.replica_id, params.replica_epoch) == (other.replica_id, other.replica_epoch);
-        let reads_alike = (params.isolation, params.allow_follower)
-            == (other.isolation, other.allow_follower)
+        let reads_alike = (params.isolation, params.allow_follower, params.hides_fillers)
+            == (other.isolation, other.allow_follower, other.hides_fillers)
             && params.rack == other.rack;
         let is_same_client = (&access.principal, access.address) == (sender.principal, sender.address);
         let has_same_metadata = Arc::ptr_eq(&access.brokers, &sender.image.cluster.brokers)
@@ -155,8 +154,6 @@ pub struct IdlePartitions {
     last_request: Arc<LastRequestTime>,
 }
 
-/// Only tests call `changed`, `unpark` and `park`. A request takes the same steps through its `SessionFetch`,
-/// which also checks the session's epoch.
 impl IdlePartitions {
     pub(crate) fn new(session_id: i32, params: &FetchParams) -> Self {
         let watched = WatchedPartitions {
@@ -173,42 +170,6 @@ impl IdlePartitions {
             watched: Mutex::new(watched),
             changed: Arc::default(),
             last_request: Arc::default(),
-        }
-    }
-
-    /// Waits until an idle partition has had an event that can end a fetch.
-    pub async fn changed(&self) {
-        let waiter = Waiter::new(1);
-        if let Some(_forwarding) = self.changed.forward_to(&waiter) {
-            waiter.wait().await;
-        }
-    }
-
-    /// Counts as a request of the session. Returns the idle partitions that have to be read again, which
-    /// are no longer idle afterwards.
-    pub fn unpark(&self, manager: &ReplicaManager) -> Vec<(SessionPartition, FetchPartition)> {
-        let (mut watched, mut by_place) = (self.watched.lock(), BTreeMap::new());
-        let mut shard = manager.fetch_sessions().shard_of(self.session_id);
-        watched.unpark(&mut shard, self.session_id, &self.changed.take(), |cached| {
-            by_place.insert(cached.place, (cached.partition.clone(), cached.request));
-        });
-        self.last_request.advance(manager.context.now_ms());
-        by_place.into_values().collect()
-    }
-
-    /// Makes the partitions of the `quiet` answers idle, unless they have changed since. These answers tell
-    /// nothing but offsets, which the fetcher knows.
-    pub fn park(&self, manager: &ReplicaManager, quiet: &[SessionResponse]) {
-        let mut watched = self.watched.lock();
-        let mut shard = manager.fetch_sessions().shard_of(self.session_id);
-        for answer in quiet {
-            let (partitions, key) = (
-                shard.partitions_mut(self.session_id),
-                SessionKey::of(&answer.partition),
-            );
-            if let Some(number) = partitions.and_then(|partitions| partitions.number_of(&key)) {
-                self.park_if_unchanged(&mut watched, &mut shard, manager, answer, number);
-            }
         }
     }
 

@@ -7,7 +7,7 @@ use kavka_io::clock::MonotonicMs;
 use tokio::time::Instant;
 
 use super::*;
-use crate::sessions::test_session::{TestSession, read_all};
+use crate::sessions::test_session::TestSession;
 use crate::test_support::*;
 use kavka_protocol::records::metadata::AccessControlEntryRecord;
 
@@ -236,21 +236,4 @@ async fn parked_partition_is_confirmed_by_the_request_after_the_one_that_it_ends
     assert!(began.elapsed().is_zero() && is_pending(confirmed.as_mut()));
     assert!(is_pending(pin!(fetch(&fixture, &mut session))));
     at_once(confirmed).unwrap();
-}
-
-#[tokio::test(start_paused = true)]
-async fn caller_can_park_and_unpark_by_itself() {
-    let fixture = leader(&[1]);
-    let (manager, params) = (&fixture.manager, consumer(0, 1));
-    let (partition, request) = fetch_from("t0", 0);
-    let answers = read_all(manager, &params, vec![(SessionPartition::of(partition), request)]).await;
-    let session_id = manager
-        .fetch_sessions()
-        .maybe_create(&params, false, &answers, MonotonicMs::at(0));
-    let idle = manager.fetch_sessions().idle_partitions(session_id).unwrap();
-    idle.park(manager, &answers);
-    assert!(idle.unpark(manager).is_empty() && is_pending(pin!(idle.changed())));
-    fixture.fill("t0", b"value");
-    at_once(idle.changed());
-    assert_eq!(idle.unpark(manager).len(), 1);
 }

@@ -3,11 +3,11 @@
 use std::net::Ipv4Addr;
 
 use crate::sessions::fetch_session::{
-    FetchMetadata, INITIAL_EPOCH, INVALID_SESSION_ID, SessionError, SessionPartition, SessionResponse,
-    next_epoch,
+    FetchMetadata, INITIAL_EPOCH, INVALID_SESSION_ID, SessionError, SessionPartition, SessionRequest,
+    SessionResponse, next_epoch,
 };
 use crate::{
-    FetchParams, FetchPartition, FetchSender, OpenFetch, ReplicaManager, SessionRequest, TopicIdPartition,
+    FetchParams, FetchPartition, FetchPartitionData, FetchSender, OpenFetch, ReplicaManager, TopicIdPartition,
 };
 use kavka_security::Principal;
 
@@ -87,4 +87,22 @@ pub async fn read_all(
     let mut session = TestSession::new(params.clone());
     (session.metadata, session.requested) = (FetchMetadata::LEGACY, partitions);
     session.fetch(manager).await.unwrap()
+}
+
+/// The partitions' results in the order of the request.
+pub type FetchResult = Vec<(TopicIdPartition, FetchPartitionData)>;
+
+impl ReplicaManager {
+    /// A shorthand for `read_all`, for the tests that know nothing of sessions.
+    pub(crate) async fn fetch_messages(
+        &self,
+        params: &FetchParams,
+        partitions: &[(TopicIdPartition, FetchPartition)],
+    ) -> FetchResult {
+        let requested = partitions.iter().cloned();
+        let requested = Vec::from_iter(requested.map(|(id, request)| (SessionPartition::of(id), request)));
+        let answers = read_all(self, params, requested).await;
+        let ids = partitions.iter().map(|(id, _)| id.clone());
+        ids.zip(answers.into_iter().map(|answer| answer.data)).collect()
+    }
 }

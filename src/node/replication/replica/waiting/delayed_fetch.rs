@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::fetch::{FetchParams, FetchPartition, FetchPartitionData, FetchResult};
+use crate::fetch::{FetchParams, FetchPartition, FetchPartitionData};
 use crate::partition::{PartitionRead, ReadLimits};
 use crate::sessions::fetch_session::{SessionPartition, SessionResponse};
 use crate::sessions::session_partitions::SessionPlace;
 use crate::waiting::purgatory::{Waiter, WatchGuard};
-use crate::{Partition, ReplicaError, ReplicaManager, SessionFetch, TopicIdPartition};
-use kavka_log::{LogError, TopicPartition};
+use crate::{Partition, ReplicaError, ReplicaManager, SessionFetch};
+use kavka_concepts::TopicPartition;
+use kavka_log::LogError;
 use kavka_telemetry::debug;
 
 /// A session keeps room for at most this many partitions from one fetch to the next.
@@ -240,22 +241,8 @@ fn finish_reads(partitions: &mut [FetchedPartition], params: &FetchParams) {
 
 impl ReplicaManager {
     /// Returns when there are `min_bytes`, when a partition has an error or waiting cannot help, or after
-    /// `max_wait_ms`. The result has the order of the request.
-    pub async fn fetch_messages(
-        &self,
-        params: &FetchParams,
-        partitions: &[(TopicIdPartition, FetchPartition)],
-    ) -> FetchResult {
-        let requested = partitions.iter().cloned();
-        let mut work = FetchWork::of(requested.map(|(id, request)| (SessionPartition::of(id), request)));
-        self.read_until_enough(params, &mut work, None).await;
-        let ids = partitions.iter().map(|(id, _)| id.clone());
-        ids.zip(work.partitions.into_iter().map(|fetched| fetched.answer.data))
-            .collect()
-    }
-
-    /// Like `fetch_messages`, for a fetch that may have a session. The session's idle partitions are not in
-    /// `work`, and join the fetch if they change while it waits.
+    /// `max_wait_ms`. The session's idle partitions are not in `work`, and join the fetch if they change
+    /// while it waits.
     pub(crate) async fn read_until_enough(
         &self,
         params: &FetchParams,
@@ -344,7 +331,7 @@ impl ReplicaManager {
             return fetched.set_read(partition, events, read);
         }
         let (reading, params) = (partition.clone(), params.clone());
-        let work = move || reading.fetch_records(&params, &request, limits, is_first);
+        let work = move || reading.fetch_records(&params, &request, limits, is_first, None);
         let read = Box::pin(self.gate.run_on_pool(log.parent_path(), has_slot, work)).await;
         fetched.set_read(
             partition,

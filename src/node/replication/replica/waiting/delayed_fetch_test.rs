@@ -6,6 +6,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::*;
+use crate::TopicIdPartition;
+use crate::sessions::test_session::FetchResult;
 use crate::test_support::marker_batch;
 use kavka_log::FetchIsolation;
 use kavka_record::control_record::ControlRecordType;

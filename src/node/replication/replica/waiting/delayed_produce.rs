@@ -23,11 +23,11 @@ use crate::log_dirs::disk_gate::PooledJob;
 use crate::partition::DueSync;
 use crate::waiting::purgatory::{Watermark, wait_for_all};
 use crate::{ACKS_ALL, Partition, ReplicaError, ReplicaManager, TopicIdPartition};
+use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::MARK;
 use kavka_log::validator::{RECORD_ERRORS_MAX, ValidationError};
 use kavka_log::{
-    AppendOrigin, LogAppendInfo, LogError, PlannedAppend, TopicPartition, TransactionCheck, UnifiedLog,
-    VerificationGuard,
+    AppendOrigin, LogAppendInfo, LogError, PlannedAppend, TransactionCheck, UnifiedLog, VerificationGuard,
 };
 use kavka_protocol::internal_topics;
 use kavka_record::BatchHeader;
@@ -329,25 +329,6 @@ pub type VerificationGuards = HashMap<TopicPartition, VerificationGuard>;
 impl ReplicaManager {
     /// The first stage of a produce: appends each entry to its partition. It waits only for the writes.
     pub async fn append_records(
-        &self,
-        timeout_ms: u64,
-        required_acks: i16,
-        internal_topics_allowed: bool,
-        entries: Vec<(TopicIdPartition, Bytes)>,
-        guards: &VerificationGuards,
-    ) -> Appended {
-        self.append_batches(
-            timeout_ms,
-            required_acks,
-            internal_topics_allowed,
-            entries.into(),
-            guards,
-        )
-        .await
-    }
-
-    /// Like `append_records`, without an allocation for a single batch.
-    pub async fn append_batches(
         &self,
         timeout_ms: u64,
         required_acks: i16,

@@ -9,9 +9,9 @@ use crate::PartitionListener;
 use crate::fetcher::{LogChange, LogUpdate};
 use crate::hosting::replica_manager::ReplicaManager;
 use crate::test_support::*;
+use kavka_concepts::TopicPartition;
 use kavka_io::sim_disk::SimOperation;
 use kavka_io::stalling_disk::StallingCall;
-use kavka_log::TopicPartition;
 use kavka_record::BatchOptions;
 use kavka_record::effort::Allowance;
 
@@ -52,7 +52,7 @@ async fn records_for_a_topic_do_not_get_into_another_of_its_name() {
         let guards = VerificationGuards::new();
         let appended = fixture
             .manager
-            .append_records(0, 1, false, entries, &guards)
+            .append_records(0, 1, false, entries.into(), &guards)
             .await;
         only(appended.into_results())
     };
@@ -99,7 +99,7 @@ async fn results_keep_the_order_of_the_entries_and_fail_one_by_one() {
     ];
     let results = fixture
         .manager
-        .append_records(1_000, -1, false, entries, &Default::default())
+        .append_records(1_000, -1, false, entries.into(), &Default::default())
         .await
         .into_results();
     assert!(matches!(
@@ -409,7 +409,7 @@ async fn record_that_was_truncated_between_two_leaderships_is_not_acknowledged()
     let (entries, guards) = (vec![entry("t"), entry("u")], VerificationGuards::new());
     let appended = fixture
         .manager
-        .append_records(1_000, -1, false, entries, &guards)
+        .append_records(1_000, -1, false, entries.into(), &guards)
         .await;
     let waiting = tokio::spawn(appended.completed());
     tokio::task::yield_now().await;
@@ -466,7 +466,7 @@ fn first_batch_that_came_before_its_partition_is_not_overtaken() {
 async fn long_work_on_a_small_batch_leaves_the_worker_and_brief_work_does_not() {
     let fixture = alone();
     let zstd = BatchOptions {
-        compression: kavka_record::Compression::Zstd,
+        compression: kavka_record::compression::Compression::Zstd,
         ..BatchOptions::default()
     };
     let (brief, inflating) = (
@@ -484,7 +484,11 @@ async fn long_work_on_a_small_batch_leaves_the_worker_and_brief_work_does_not() 
         .gate
         .take_long_turns(&partition.log().parent_dir());
     let entries = vec![(TopicIdPartition::new(id(0), "t", 0), inflating)];
-    let mut long = Box::pin(fixture.manager.append_records(0, 1, false, entries, &guards));
+    let mut long = Box::pin(
+        fixture
+            .manager
+            .append_records(0, 1, false, entries.into(), &guards),
+    );
     tokio::select! {
         biased;
         _ = &mut long => panic!("the batch was inflated on the worker"),
@@ -507,7 +511,7 @@ async fn append_while_syncs_hang(fixture: &Fixture, acks: i16) -> Appended {
     let guards = Default::default();
     let appended = fixture
         .manager
-        .append_records(60_000, acks, false, entries, &guards)
+        .append_records(60_000, acks, false, entries.into(), &guards)
         .await;
     while fixture.stalls.hanging() == 0 {
         tokio::task::yield_now().await;
@@ -685,7 +689,9 @@ async fn partitions_of_a_request_sync_their_rolls_side_by_side_while_others_go_o
         fixture.stalls.release();
     };
     let (appended, ()) = tokio::join!(
-        fixture.manager.append_records(1000, 1, false, entries, &guards),
+        fixture
+            .manager
+            .append_records(1000, 1, false, entries.into(), &guards),
         meanwhile
     );
     assert!(

@@ -63,10 +63,6 @@ impl Waiter {
         self.notify.notify_one();
     }
 
-    pub(crate) async fn wait(&self) {
-        self.notify.notified().await;
-    }
-
     /// Returns false if the deadline came first.
     pub async fn wait_until(&self, deadline: Instant) -> bool {
         let notified = pin!(self.notify.notified());

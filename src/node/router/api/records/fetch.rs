@@ -29,24 +29,24 @@ use smallvec::SmallVec;
 use super::current_leader::CurrentLeaders;
 use super::fetch_request::{FIRST_VERSION_WITH_SESSIONS, FIRST_VERSION_WITH_TOPIC_IDS, FetchFields};
 use super::fetch_response::{FetchAnswerBody, PartitionAnswer};
-use crate::error_map::{replica_error, session_error};
 use crate::pipeline::{dispatch, refusals};
 use crate::quorum::metadata_fetch;
 use crate::reply::ResponseHead;
 use crate::row::Handling;
-use crate::{Answer, ApiError, ErrorResponse, ListenerScope, Reply, RequestContext, ResponsePart};
+use crate::{Answer, ErrorResponse, ListenerScope, Reply, RequestContext, ResponsePart};
 use kavka_activity::clients::Access;
+use kavka_log::FetchIsolation;
 use kavka_metadata::MetadataImage;
-use kavka_protocol::ErrorCode;
 use kavka_protocol::layout::{Failure, Named};
 use kavka_protocol::messages::fetch_request::FetchRequest;
 use kavka_protocol::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_replica::error_map::{replica_error, session_error};
 use kavka_replica::sessions::fetch_session::{
-    INVALID_SESSION_ID, SessionError, SessionPartition, SessionResponse,
+    INVALID_SESSION_ID, SessionError, SessionPartition, SessionRequest, SessionResponse,
 };
 use kavka_replica::{
-    FetchIsolation, FetchParams, FetchPartitionData, FetchSender, OpenFetch, ReplicaError, SessionRequest,
-    TopicIdPartition,
+    FetchParams, FetchPartitionData, FetchSender, OpenFetch, ReplicaError, TopicIdPartition,
 };
 use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
@@ -314,10 +314,7 @@ fn params(context: &RequestContext, fields: &FetchFields) -> FetchParams {
     };
     FetchParams {
         replica_id,
-        replica_epoch: match is_consumer && !passes_fillers(context) {
-            true => FetchParams::WITHOUT_FILLERS,
-            false => fields.replica_epoch,
-        },
+        replica_epoch: fields.replica_epoch,
         max_wait_ms: fields.max_wait_ms.max(0) as u64,
         min_bytes: fields.min_bytes.clamp(0, max_bytes) as usize,
         max_bytes: max_bytes as usize,
@@ -326,6 +323,7 @@ fn params(context: &RequestContext, fields: &FetchFields) -> FetchParams {
         allow_follower: context.api_version >= 11 || is_debugging_consumer,
         // A quota may replace a consumer's response by an empty one, whose records must not count as sent.
         may_be_withheld: is_consumer && !context.broker.quotas.is_empty(),
+        hides_fillers: is_consumer && !passes_fillers(context),
         rack: fields.rack.clone().filter(|rack| can_reach_rack(context, rack)),
     }
 }

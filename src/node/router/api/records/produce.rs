@@ -30,21 +30,22 @@ use super::current_leader::CurrentLeaders;
 use super::produce_request::{FIRST_VERSION_WITH_TOPIC_IDS, ProduceFields, SentTopic};
 use super::produce_response::{AnsweredTopic, PartitionOutcome, ResponseLayout};
 use super::{produce_copies, produce_transaction};
-use crate::error_map::replica_error;
 use crate::pipeline::dispatch;
-use crate::reply::{EncodeError, ResponseHead};
+use crate::reply::ResponseHead;
 use crate::row::Handling;
-use crate::{Answer, ApiError, Reply, RequestContext, RequestError, ResponseFrame};
+use crate::{Answer, EncodeError, Reply, RequestContext, RequestError, ResponseFrame};
 use kavka_activity::clients::Access;
 use kavka_metadata::{MetadataImage, TopicImage};
 use kavka_protocol::messages::{ProduceRequest, ProduceResponse};
-use kavka_protocol::{ApiKey, ErrorCode};
-use kavka_record::record_batch::{
-    ATTRIBUTES_OFFSET, COMPRESSION_CODEC_MASK, LENGTH_OFFSET, TRANSACTIONAL_MASK,
+use kavka_protocol::{ApiError, ApiKey, ErrorCode};
+use kavka_record::compression::Compression;
+use kavka_record::{
+    ATTRIBUTES_OFFSET, BatchHeader, COMPRESSION_CODEC_MASK, LENGTH_OFFSET, LOG_OVERHEAD, MAGIC_OFFSET,
+    TRANSACTIONAL_MASK, legacy,
 };
-use kavka_record::{BatchHeader, Compression, LOG_OVERHEAD, MAGIC_OFFSET, legacy};
-use kavka_replica::waiting::delayed_produce::SentBatches;
-use kavka_replica::{Appended, TopicIdPartition, VerificationGuards};
+use kavka_replica::TopicIdPartition;
+use kavka_replica::error_map::replica_error;
+use kavka_replica::waiting::delayed_produce::{Appended, SentBatches, VerificationGuards};
 use kavka_security::acl::{AclOperation, ResourceType};
 use kavka_telemetry::info;
 
@@ -205,7 +206,7 @@ async fn append(context: &RequestContext, mut fields: ProduceFields) -> Result<F
     let internal_topics_allowed = context.client_id_or_empty() == ADMIN_CLIENT_ID;
     let replica_manager = &context.broker.replica_manager;
     let appended = replica_manager
-        .append_batches(timeout_ms, acks, internal_topics_allowed, batches, &guards)
+        .append_records(timeout_ms, acks, internal_topics_allowed, batches, &guards)
         .await;
     if acks == 0 {
         return Ok(end_without_response(context, layout, appended));

@@ -1,6 +1,8 @@
 //! The latest offset that ListOffsets gives to consumers never goes back, not even under a new leader.
 
-use kavka_replica::{FetchIsolation, OffsetSpec, Partition};
+use kavka_log::FetchIsolation;
+use kavka_record::effort::Allowance;
+use kavka_replica::{OffsetSpec, Partition};
 
 #[derive(Default)]
 pub struct LatestOffset {
@@ -20,6 +22,7 @@ impl LatestOffset {
                 Some(FetchIsolation::HighWatermark),
                 current_leader_epoch,
                 only_from_leader,
+                &Allowance::unlimited(),
             )
         {
             let name = replica.topic_partition();
