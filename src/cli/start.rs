@@ -102,7 +102,7 @@ pub(super) fn run_node(
             http::program_connections_max(descriptors::raise_soft_limit()),
         )?);
     }
-    kavka_server::run_observed(config, reread, observers, measures_requests, progress).map_err(CliError::new)
+    kavka_server::run(config, reread, observers, measures_requests, progress).map_err(CliError::new)
 }
 
 /// A container may get another user id at its next start, and keep only its group. A umask that somebody has

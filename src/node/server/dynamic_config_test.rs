@@ -4,10 +4,11 @@ use bytes::Bytes;
 
 use super::*;
 use kavka_api::ConnectionContext;
+use kavka_api::table::Handling;
 use kavka_coordinator::group::GroupConfig;
 use kavka_coordinator::runtime::ReplicaLog;
 use kavka_metadata::MetadataProvenance;
-use kavka_network::{Handling, NetworkConfig, RequestHandler, SocketServer};
+use kavka_network::{NetworkConfig, RequestHandler, SocketServer};
 use kavka_protocol::records::metadata::ConfigRecord;
 use kavka_record::BatchOptions;
 use kavka_replica::ReplicaError;
@@ -46,7 +47,8 @@ impl Node {
             tokio::runtime::Handle::current(),
         );
         let network = NetworkConfig::from(&*config);
-        let server = SocketServer::new(network, Arc::new(Deaf), fixture.clock.clone()).unwrap();
+        let server =
+            SocketServer::new(network, Default::default(), Arc::new(Deaf), fixture.clock.clone()).unwrap();
         let publisher = DynamicConfigPublisher {
             current: Arc::new(CurrentConfig::new(config)),
             replica_manager: fixture.manager.clone(),

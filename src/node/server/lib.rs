@@ -7,14 +7,12 @@
 mod broker_listeners;
 mod claims;
 mod clock_watch;
-#[doc(hidden)]
 pub mod cluster_checks;
 mod cluster_safeguards;
 mod control_plane;
 mod cordons;
 mod dynamic_config;
 mod fatal;
-#[doc(hidden)]
 pub mod formatting;
 mod listeners;
 mod log_tasks;
@@ -26,9 +24,7 @@ mod progress;
 mod quota_publisher;
 mod registration;
 mod rehearsal;
-#[doc(hidden)]
 pub mod sasl;
-#[doc(hidden)]
 pub mod security;
 mod services;
 mod setting_warnings;
@@ -44,8 +40,9 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use uuid::Uuid;
 
+use kavka_activity::node_view::{NodeView, Observer};
+use kavka_buckets::Bucket;
 use kavka_concepts::clocks::NodeClock;
-use kavka_concepts::node_view::{NodeView, Observer};
 use kavka_config::{ConfigError, KafkaConfig};
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_io::disk::{Disk, SystemDisk};
@@ -56,15 +53,12 @@ use kavka_metadata::MetadataCache;
 use kavka_network::NetworkError;
 use kavka_network::descriptors::{self, DescriptorBudget};
 use kavka_raft::RaftError;
-use kavka_remote::store::Bucket;
 use kavka_telemetry::warn;
 
 use fatal::Fatal;
 use node::Node;
 use observation::Observation;
-#[doc(hidden)]
 pub use progress::NodeProgress;
-#[doc(hidden)]
 pub use rehearsal::Reread;
 
 /// The reason why a node does not start or ends by itself.
@@ -158,16 +152,10 @@ impl NodeEnvironment {
     }
 }
 
-/// Runs a formatted node until a signal stops it or it fails.
-pub fn run(config: KafkaConfig) -> Result<(), ServerError> {
-    let (reread, observers, measures_requests) = (None, Vec::new(), false);
-    run_observed(config, reread, observers, measures_requests, Arc::default())
-}
-
-/// Like [`run`], but gives each of `observers`, such as the console, a view of the node once it serves.
-/// Measuring requests costs time, so `measures_requests` is only for a console's graphs.
-#[doc(hidden)]
-pub fn run_observed(
+/// Runs a formatted node until a signal stops it or it fails. Each of `observers`, such as the console, gets
+/// a view of the node once it serves. Measuring requests costs time, so `measures_requests` is only for a
+/// console's graphs.
+pub fn run(
     config: KafkaConfig,
     reread: Option<Reread>,
     observers: Vec<Observer>,
@@ -202,7 +190,6 @@ pub fn run_observed(
 /// Runs a formatted node in a process that is not its own, so it leaves the signals and the heap alone.
 /// `started` gets the node's metadata once it serves. `stop` gives the time for the controlled shutdown.
 /// Both are boxed, or the caller's crate would compile the whole node again.
-#[doc(hidden)]
 pub fn run_embedded(
     config: KafkaConfig,
     started: Box<dyn FnOnce(MetadataCache)>,

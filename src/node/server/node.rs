@@ -33,9 +33,10 @@ use kavka_api::{Broker, InProcessController, Router};
 use kavka_client::LocalController;
 use kavka_config::authorizer_config;
 use kavka_metadata::hearsay::HearsayInquiry;
+use kavka_metadata::lifecycle::broker_lifecycle_manager::BrokerLifecycleManager;
 use kavka_metadata::lifecycle::heartbeat_channel::HeartbeatChannel;
 use kavka_metadata::lifecycle::incarnation;
-use kavka_metadata::{BrokerLifecycleManager, MetadataCache, MetadataPublisher};
+use kavka_metadata::{MetadataCache, MetadataPublisher};
 use kavka_network::{InFlightLimits, NetworkConfig, SocketServer};
 use kavka_replica::ClusterLinks;
 use kavka_telemetry::{info, warn};
@@ -98,8 +99,7 @@ impl Node {
             ..config.into()
         };
         let in_flight = InFlightLimits::of(config);
-        let sockets =
-            SocketServer::with_limits(network, in_flight, router, environment.clock.machine().clone())?;
+        let sockets = SocketServer::new(network, in_flight, router, environment.clock.machine().clone())?;
         Ok(Self {
             broker_listeners: Arc::new(BrokerListeners::new(&environment, sockets.served_listeners())),
             sockets,
@@ -409,9 +409,7 @@ impl Node {
             broker_epoch: Box::new(move || lifecycle.broker_epoch()),
         };
         let (replicas, fatal) = (self.broker.replica_manager.clone(), node.fatal.clone());
-        let replication = node
-            .data
-            .spawn(replicas.replicate_and_check_on(links, node.control.clone()));
+        let replication = node.data.spawn(replicas.replicate(links, node.control.clone()));
         node.control.spawn(async move {
             if let Err(error) = replication.await
                 && error.is_panic()

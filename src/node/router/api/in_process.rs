@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
-use super::context::{ConnectionContext, IN_PROCESS_CONNECTION_ID, ListenerScope};
+use super::context::{ConnectionContext, IN_PROCESS_CONNECTION_ID, LastContext, ListenerScope};
 use super::reply::Answer;
 use super::router::Router;
 use super::table::{self, ApiRow};
@@ -62,7 +62,12 @@ impl LocalController for InProcessController {
             // The controller becomes active a moment after raft has won. Waiting for it saves the caller a
             // backoff.
             let _ = self.controller.active_epoch().wait_for(Option::is_some).await;
-            let response = match self.router.handle(&self.connection, request).await {
+            let mut last = LastContext::default();
+            let response = match self
+                .router
+                .handle(&self.connection, &mut last, request, None)
+                .await
+            {
                 Ok(Answer::Ready(frame)) => frame.without_size_prefix(),
                 Ok(_) => None,
                 Err(error) => return Err(ClientError::invalid_request(error)),

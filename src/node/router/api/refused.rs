@@ -15,9 +15,6 @@ pub struct Refusals {
     clock: Arc<dyn Clock>,
 }
 
-// A panic can at worst lose a count. `CurrentLeaders` holds this, and was released as unwind-safe.
-impl std::panic::RefUnwindSafe for Refusals {}
-
 impl Refusals {
     pub fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
         let counts = Mutex::default();

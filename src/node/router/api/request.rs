@@ -23,16 +23,9 @@ pub struct RequestHead {
 }
 
 impl RequestHead {
-    /// Takes the header off the front of `frame`.
-    pub fn decode(frame: &mut Bytes) -> Result<Self, RequestError> {
-        Self::decode_after(frame, None)
-    }
-
-    /// Like `decode`. If the client id is that of the last request, the two share it.
-    pub(super) fn decode_after(
-        frame: &mut Bytes,
-        last_client_id: Option<&StrBytes>,
-    ) -> Result<Self, RequestError> {
+    /// Takes the header off the front of `frame`. If the client id is that of the last request, the two
+    /// share it.
+    pub fn decode(frame: &mut Bytes, last_client_id: Option<&StrBytes>) -> Result<Self, RequestError> {
         if frame.len() < 8 {
             return Err(RequestError::Header("shorter than 8 bytes"));
         }

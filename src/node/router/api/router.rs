@@ -9,14 +9,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::runtime::Handle;
 
-use super::context::{Broker, ConnectionContext, LastContext, ListenerScope, Refusals};
+use super::context::{Broker, ConnectionContext, LastContext, ListenerScope};
 use super::pipeline::bulk::{self, BulkRuntime};
 use super::pipeline::throttling;
 use super::reply::Answer;
-pub use super::request::{RequestHead, decode};
-pub use super::request_error::RequestError;
+use super::request::RequestHead;
+use super::request_error::RequestError;
 use super::table;
 use super::unsent::UnsentDeliveries;
+use crate::Refusals;
 use kavka_protocol::ApiKey;
 
 /// Returns the row and the version of the body. A too new ApiVersions is served as version 0 (KIP-511).
@@ -37,7 +38,7 @@ pub fn route(
 
 /// Does all that happens to a frame before its handler runs. Fuzzers and tests call it.
 pub fn check_frame(scope: ListenerScope, mut frame: Bytes) -> Result<(), RequestError> {
-    let head = RequestHead::decode(&mut frame)?;
+    let head = RequestHead::decode(&mut frame, None)?;
     let (row, version) = route(&head, scope)?;
     // The versions differ only for a too new ApiVersions, whose body is never read.
     if version != head.api_version {
@@ -60,12 +61,10 @@ impl Router {
         Self { broker, bulk }
     }
 
-    #[doc(hidden)]
     pub fn refusals(&self) -> &Refusals {
         &self.broker.refusals
     }
 
-    #[doc(hidden)]
     pub fn broker(&self) -> &Broker {
         &self.broker
     }
@@ -76,19 +75,11 @@ impl Router {
     }
 
     /// `frame` is a request without its size prefix. An error means: close the connection.
+    ///
+    /// A share fetch leaves what it has acquired in `unsent`, so that its connection can count the records as
+    /// delivered once the response is written. `last` holds the context of the connection's previous request,
+    /// which is reused for this one.
     pub async fn handle(
-        &self,
-        connection: &Arc<ConnectionContext>,
-        frame: Bytes,
-    ) -> Result<Answer, RequestError> {
-        self.handle_with(connection, &mut LastContext::default(), frame, None)
-            .await
-    }
-
-    /// Like [`Self::handle`]. A share fetch leaves what it has acquired in `unsent`, so that its connection
-    /// can count the records as delivered once the response is written. `last` holds the context of the
-    /// connection's previous request, which is reused for this one.
-    pub async fn handle_with(
         &self,
         connection: &Arc<ConnectionContext>,
         last: &mut LastContext,
@@ -96,7 +87,7 @@ impl Router {
         unsent: Option<UnsentDeliveries>,
     ) -> Result<Answer, RequestError> {
         let size = frame.len();
-        let head = RequestHead::decode_after(&mut frame, last.client_id())?;
+        let head = RequestHead::decode(&mut frame, last.client_id())?;
         let (row, api_version) = route(&head, connection.scope)?;
         if !last.has_worked && connection.scope == ListenerScope::Broker {
             last.has_worked = self

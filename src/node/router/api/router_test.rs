@@ -66,7 +66,7 @@ fn header_of_a_flexible_request_decoded_skips_its_tagged_fields() {
     let mut bytes = header(18, 3);
     bytes.extend([1, 5, 2, 0xaa, 0xbb, 0x99]);
     let mut frame = Bytes::from(bytes);
-    let head = RequestHead::decode(&mut frame).unwrap();
+    let head = RequestHead::decode(&mut frame, None).unwrap();
     assert_eq!(head.api_key, ApiKey::ApiVersions);
     assert_eq!((head.api_version, head.correlation_id), (3, 7));
     assert_eq!(head.client_id.as_deref(), Some("abc"));
@@ -79,7 +79,7 @@ fn header_cut_anywhere_is_an_error() {
     bytes.extend([1, 5, 2, 0xaa, 0xbb]);
     for length in 0..bytes.len() {
         let mut frame = Bytes::copy_from_slice(&bytes[..length]);
-        assert!(RequestHead::decode(&mut frame).is_err(), "{length} bytes");
+        assert!(RequestHead::decode(&mut frame, None).is_err(), "{length} bytes");
     }
 }
 
@@ -87,7 +87,7 @@ fn header_cut_anywhere_is_an_error() {
 fn header_with_an_unknown_key_is_refused() {
     let mut frame = Bytes::from(header(9999, 0));
     assert!(matches!(
-        RequestHead::decode(&mut frame),
+        RequestHead::decode(&mut frame, None),
         Err(RequestError::UnknownApiKey(9999))
     ));
 }

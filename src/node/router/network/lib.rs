@@ -36,7 +36,7 @@ pub mod request_metrics;
 pub mod sendfile;
 #[cfg(any(test, feature = "testing"))]
 mod simulated;
-pub mod socket_server;
+mod socket_server;
 mod tls_handshake;
 #[cfg(test)]
 mod tls_session_test;
@@ -46,12 +46,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use kavka_api::{ConnectionContext, Router};
+use kavka_api::table::Handling;
+use kavka_api::{ConnectionContext, LastContext, Router};
 use kavka_telemetry::log_limiter;
 
 pub use connection_limits::ConnectionLimits;
-#[doc(no_inline)]
-pub use kavka_api::table::Handling;
 pub use pending::InFlightLimits;
 pub use socket_server::{BoundListener, NetworkConfig, ServedListeners, SocketServer};
 
@@ -72,30 +71,21 @@ pub trait RequestHandler: Send + Sync + 'static {
     /// `frame` is a request without its size prefix. An error closes the connection.
     fn handle<'a>(&'a self, connection: &'a Arc<ConnectionContext>, frame: Bytes) -> Handling<'a>;
 
-    /// The router behind this handler, if there is one. A connection uses it for what `handle` cannot do:
-    /// to answer before the SASL login, to track the deliveries of a share fetch, and to report its closing.
+    /// The router, if this handler is one. A connection then calls it in place of `handle`, and also for what
+    /// `handle` cannot do: to answer before the SASL login, to track deliveries, and to report its closing.
     fn router(&self) -> Option<&Router> {
-        None
-    }
-
-    /// Like `router`, but only for a handler whose `handle` does nothing but call the router. A connection
-    /// then skips `handle`, and calls the router directly.
-    #[doc(hidden)]
-    fn as_router(&self) -> Option<&Router> {
         None
     }
 }
 
 impl RequestHandler for Router {
     fn handle<'a>(&'a self, connection: &'a Arc<ConnectionContext>, frame: Bytes) -> Handling<'a> {
-        Box::pin(Router::handle(self, connection, frame))
+        Box::pin(
+            async move { Router::handle(self, connection, &mut LastContext::default(), frame, None).await },
+        )
     }
 
     fn router(&self) -> Option<&Router> {
-        Some(self)
-    }
-
-    fn as_router(&self) -> Option<&Router> {
         Some(self)
     }
 }

@@ -46,28 +46,15 @@ impl PeerWatch {
     }
 
     /// Runs the handler of the request. `last` keeps the context of the last request for reuse. In a node,
-    /// `handler` is the router itself, so the cases below differ only for other handlers, such as those of
-    /// tests.
+    /// `handler` is the router itself.
     pub(super) async fn handle(
         &self,
         handler: &dyn RequestHandler,
         (connection, last): (&Arc<ConnectionContext>, &mut LastContext),
         frame: Bytes,
     ) -> Result<Answer, RequestError> {
-        let is_watched_share_fetch = self.unsent.is_some();
-        let router = if is_watched_share_fetch {
-            // `RequestHandler::handle` cannot report deliveries, so any handler with a router is bypassed.
-            handler.router()
-        } else {
-            // The handler is bypassed only if it does nothing but call its router.
-            handler.as_router()
-        };
-        match router {
-            Some(router) => {
-                router
-                    .handle_with(connection, last, frame, self.unsent.clone())
-                    .await
-            }
+        match handler.router() {
+            Some(router) => router.handle(connection, last, frame, self.unsent.clone()).await,
             None => handler.handle(connection, frame).await,
         }
     }

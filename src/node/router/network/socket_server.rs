@@ -26,12 +26,14 @@ use super::log_limiter::LogLimiter;
 use super::login::ListenerLogin;
 use super::request_metrics::RequestMetrics;
 use super::{ConnectionLimits, InFlightLimits, NetworkError, RequestHandler};
-use kavka_api::{ConnectionContext, ListenerScope, Principal};
+use kavka_api::{ConnectionContext, ListenerScope};
 use kavka_collections::stable_sort::StableSort;
-use kavka_config::{Endpoint, KafkaConfig};
+use kavka_config::KafkaConfig;
+use kavka_config::listeners::Endpoint;
 use kavka_io::alarm::with_alarm;
 use kavka_io::calm_queue;
 use kavka_io::clock::Clock;
+use kavka_security::Principal;
 use kavka_security::tls::ListenerTls;
 use kavka_telemetry::{complaints, debug, error, info, warn};
 
@@ -314,14 +316,6 @@ pub struct ServedListeners {
 
 impl SocketServer {
     pub fn new(
-        config: NetworkConfig,
-        handler: Arc<dyn RequestHandler>,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Self, NetworkError> {
-        Self::with_limits(config, InFlightLimits::default(), handler, clock)
-    }
-
-    pub fn with_limits(
         config: NetworkConfig,
         in_flight: InFlightLimits,
         handler: Arc<dyn RequestHandler>,

@@ -6,9 +6,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::Handling;
+use kavka_api::table::Handling;
 use kavka_api::{Answer, RequestError, ResponseFrame, ResponsePart};
-use kavka_config::SecurityProtocol;
+use kavka_config::listeners::SecurityProtocol;
 use kavka_io::clock::SystemClock;
 use kavka_io::disk::{Disk, DiskFile, FileSlice, OpenMode, SystemDisk};
 use kavka_io::stalling_disk::{StallingCall, StallingDisk};
@@ -168,7 +168,7 @@ impl Node {
             ..InFlightLimits::default()
         };
         let clock = Arc::new(SystemClock::new());
-        let mut server = SocketServer::with_limits(config, limits, puppet.clone(), clock).unwrap();
+        let mut server = SocketServer::new(config, limits, puppet.clone(), clock).unwrap();
         server.start(vec![bound], runtime.handle()).unwrap();
         Self {
             puppet,
@@ -569,7 +569,13 @@ fn broker_over_the_total_is_let_in_and_the_least_used_client_is_closed() {
     });
     let [clients, brokers] = [listeners[0].local_address(), listeners[1].local_address()];
     let handler = Arc::new(Puppet::default());
-    let mut server = SocketServer::new(config, handler.clone(), Arc::new(SystemClock::new())).unwrap();
+    let mut server = SocketServer::new(
+        config,
+        Default::default(),
+        handler.clone(),
+        Arc::new(SystemClock::new()),
+    )
+    .unwrap();
     server.start(Vec::from(listeners), runtime.handle()).unwrap();
     let connect = |address, request: &[u8]| {
         let mut stream = std::net::TcpStream::connect(address).unwrap();
@@ -834,7 +840,8 @@ async fn client_that_never_logs_in_is_closed_long_before_the_idle_timeout() {
     )));
     let mut client = std::net::TcpStream::connect(bound.local_address()).unwrap();
     client.set_nonblocking(true).unwrap();
-    let mut server = SocketServer::new(config(), Arc::new(Puppet::default()), clock).unwrap();
+    let mut server =
+        SocketServer::new(config(), Default::default(), Arc::new(Puppet::default()), clock).unwrap();
     server
         .start(vec![bound], &tokio::runtime::Handle::current())
         .unwrap();

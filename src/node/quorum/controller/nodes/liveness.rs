@@ -60,10 +60,6 @@ pub struct HeartbeatConnection {
     pub(crate) events: mpsc::Sender<ControllerEvent>,
 }
 
-// This trait is part of the type's public API, and the mutex would take it away. The value in the mutex is
-// only ever replaced whole, so a panic cannot leave it half changed.
-impl std::panic::RefUnwindSafe for HeartbeatConnection {}
-
 impl Drop for HeartbeatConnection {
     fn drop(&mut self) {
         let (broker, last_heartbeat_ms) = *self.last_heartbeat.get_mut();
@@ -353,7 +349,7 @@ impl ControllerService {
         if !is_own && liveness.probe_listeners(addresses).await != ListenerFinding::AllRefuse {
             return false;
         }
-        self.tell(move |worker| worker.note_refusal(key)).await;
+        self.tell(move |worker| worker.note_death(key, true)).await;
         let mut status = self.status.clone();
         let fenced = status.wait_for(|status| status.image.cluster.alive_broker(old.id).is_none());
         timeout(FENCING_PATIENCE, fenced).await.is_ok()

@@ -3,11 +3,12 @@
 use crate::nodes::heartbeats::BrokerIdAndEpoch;
 use crate::partitions::partition_change::Election;
 use crate::partitions::waiting_partitions::WaitWarnings;
-use crate::settings::configs::{ResourceAlteration, ResourceChanges};
+use crate::settings::configs::{RequestRoute, ResourceAlteration, ResourceChanges};
 use crate::test_support::*;
+use kavka_concepts::ConfigResource;
 use kavka_io::clock::MonotonicMs;
 use kavka_metadata::lifecycle::log_report::LogReport;
-use kavka_metadata::{ConfigResource, LeaderRecoveryState};
+use kavka_metadata::partition::LeaderRecoveryState;
 
 fn cluster(has_elr: bool, configs: &[(&str, &str)]) -> Fixture {
     let mut features = vec![feature_level("metadata.version", 33)];
@@ -231,7 +232,7 @@ impl Fixture {
             changes: ResourceChanges::Complete([("min.insync.replicas".into(), Some("2".into()))].into()),
         };
         let (_, answers) = self
-            .run(|state, _, _| state.alter_configs(&[change], false))
+            .run(|state, _, _| state.alter_configs(RequestRoute::Direct, &[change], false))
             .unwrap();
         assert_eq!(answers, [Ok(())]);
     }

@@ -33,10 +33,9 @@ use kavka_protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use kavka_protocol::private_tags::LOG_REPORTS_TAG;
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::{ApiError, ErrorCode};
-use kavka_raft::{
-    CommittedBatch, LeaderAndEpoch, RaftClient, RaftError, RaftListener, SnapshotContents, VersionedRecord,
-};
+use kavka_raft::{CommittedBatch, LeaderAndEpoch, RaftClient, RaftError, RaftListener, SnapshotContents};
 use kavka_telemetry::{info, warn};
 
 /// Callers wait while the queue is full.
@@ -486,19 +485,9 @@ impl ControllerService {
         .await
     }
 
-    /// The results are in the order of `alterations`.
+    /// `route` says whether a broker has checked and forwarded the request. The results are in the order of
+    /// `alterations`.
     pub async fn alter_configs(
-        &self,
-        context: &ControllerContext,
-        alterations: Vec<ResourceAlteration>,
-        validate_only: bool,
-    ) -> Result<Vec<Result<(), ApiError>>, ApiError> {
-        self.alter_configs_by(RequestRoute::Direct, context, alterations, validate_only)
-            .await
-    }
-
-    /// Like `alter_configs`. `route` says whether a broker has checked and forwarded the request.
-    pub async fn alter_configs_by(
         &self,
         route: RequestRoute,
         context: &ControllerContext,
@@ -506,7 +495,7 @@ impl ControllerService {
         validate_only: bool,
     ) -> Result<Vec<Result<(), ApiError>>, ApiError> {
         self.submit(context, move |state, _| {
-            state.alter_configs_by(route, &alterations, validate_only)
+            state.alter_configs(route, &alterations, validate_only)
         })
         .await
     }

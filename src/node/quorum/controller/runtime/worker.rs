@@ -48,8 +48,6 @@ pub enum ControllerEvent {
         broker: BrokerIdAndEpoch,
         last_heartbeat_ms: MonotonicMs,
     },
-    /// The listeners of the broker that used to accept connections no longer answer.
-    BrokerUnreachable(BrokerIdAndEpoch),
     /// The deadline that the last turn returned has come.
     Tick,
 }
@@ -212,14 +210,6 @@ impl ControllerWorker {
         }
     }
 
-    fn note_unreachable(&mut self, broker: BrokerIdAndEpoch) {
-        self.note_death(broker, false);
-    }
-
-    pub(crate) fn note_refusal(&mut self, broker: BrokerIdAndEpoch) {
-        self.note_death(broker, true);
-    }
-
     /// Takes what a heartbeat reports about the logs of partitions without a leader, and elects where it can.
     pub(crate) fn take_log_reports(&mut self, sender: BrokerIdAndEpoch, reports: Vec<LogReport>) {
         let now_ms = self.clock.monotonic_ms();
@@ -253,7 +243,6 @@ impl ControllerWorker {
                     heartbeats.note_closed_connection(broker, last_heartbeat_ms);
                 }
             }
-            ControllerEvent::BrokerUnreachable(broker) => self.note_unreachable(broker),
             ControllerEvent::Tick => self.run_due_task(),
         }
         self.fence_dead_brokers();

@@ -8,19 +8,17 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::protection::ProtectionCheck;
 use crate::state::{ControllerResult, ControllerState, check_batch_size};
-use crate::topic_admin::topic_name;
+use kavka_concepts::{ConfigResource, ConfigResourceType, topic_name};
 use kavka_config::client_metrics_config::{ClientMetricsError, validate_client_metrics_config};
-use kavka_config::definition::ConfigKey;
 use kavka_config::group_config::validate_group_config;
 use kavka_config::protected_topics::{self, PROTECTED_TOPICS};
-use kavka_config::topic_config::validate_topic_config;
 use kavka_config::value::split_at_commas;
 use kavka_config::{ConfigDefinition, ConfigError, ConfigType};
+use kavka_config::{ConfigKey, validate_topic_config};
 use kavka_metadata::notes::MIN_INSYNC_REPLICAS;
-use kavka_metadata::{ConfigResource, ConfigResourceType};
+use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord};
 use kavka_protocol::{ApiError, ErrorCode, StrBytes};
-use kavka_raft::VersionedRecord;
 
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 /// The length is counted in UTF-16 units, as in Java.
@@ -92,16 +90,8 @@ struct Change {
 }
 
 impl ControllerState {
-    /// Decides a request that no broker has checked. The results are in the order of `alterations`.
-    pub fn alter_configs(
-        &self,
-        alterations: &[ResourceAlteration],
-        validate_only: bool,
-    ) -> Result<ControllerResult<Vec<Result<(), ApiError>>>, ApiError> {
-        self.alter_configs_by(RequestRoute::Direct, alterations, validate_only)
-    }
-
-    pub(crate) fn alter_configs_by(
+    /// The results are in the order of `alterations`.
+    pub(crate) fn alter_configs(
         &self,
         route: RequestRoute,
         alterations: &[ResourceAlteration],

@@ -37,7 +37,7 @@ type Answer = Result<(), (ErrorCode, String)>;
 /// Records written, and the answers.
 fn alter(fixture: &mut Fixture, alterations: &[ResourceAlteration]) -> (Vec<VersionedRecord>, Vec<Answer>) {
     let (records, answers) = fixture
-        .run(|state, _, _| state.alter_configs(alterations, false))
+        .run(|state, _, _| state.alter_configs(RequestRoute::Direct, alterations, false))
         .unwrap();
     let answer = |answer: Result<(), ApiError>| {
         answer.map_err(|error| (error.code, error.message.unwrap_or_default()))
@@ -331,7 +331,7 @@ fn value_that_is_too_long_is_refused_and_validate_only_writes_nothing() {
     );
     let alteration = incremental(&topic, &[("retention.ms", SET, Some("1"))]);
     let (records, answers) = fixture
-        .run(|state, _, _| state.alter_configs(&[alteration], true))
+        .run(|state, _, _| state.alter_configs(RequestRoute::Direct, &[alteration], true))
         .unwrap();
     assert_eq!((records.len(), answers), (0, vec![Ok(())]));
     assert_eq!(value_of(&fixture, &topic, "retention.ms"), None);

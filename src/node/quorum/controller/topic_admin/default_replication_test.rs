@@ -1,7 +1,9 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::settings::configs::{AlterOperation, ConfigAlteration, ResourceAlteration, ResourceChanges};
+use crate::settings::configs::{
+    AlterOperation, ConfigAlteration, RequestRoute, ResourceAlteration, ResourceChanges,
+};
 use crate::test_support::*;
 use kavka_protocol::messages::create_topics_request::CreatableTopic;
 use kavka_protocol::private_tags::FILE_SUMMARY_TAG;
@@ -41,7 +43,7 @@ fn create_plain(fixture: &mut Fixture) -> (i16, Option<usize>) {
 fn alter(fixture: &mut Fixture, resource: ConfigResource, changes: ResourceChanges) {
     let alterations = [ResourceAlteration { resource, changes }];
     let (_, results) = fixture
-        .run(|state, _, _| state.alter_configs(&alterations, false))
+        .run(|state, _, _| state.alter_configs(RequestRoute::Direct, &alterations, false))
         .unwrap();
     assert_eq!(results, [Ok(())]);
 }

@@ -79,11 +79,6 @@ pub struct BrokerLifecycleManager {
     is_shutdown_granted: Arc<AtomicBool>,
 }
 
-// These traits are part of the public API, but the mutex keeps the compiler from deriving them. They hold,
-// because the locked list is only ever replaced whole, so a panic cannot leave it half changed.
-impl std::panic::UnwindSafe for BrokerLifecycleManager {}
-impl std::panic::RefUnwindSafe for BrokerLifecycleManager {}
-
 impl BrokerLifecycleManager {
     /// Starts to register. `published_offset` comes from the metadata loader.
     pub fn start(

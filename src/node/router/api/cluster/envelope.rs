@@ -9,11 +9,12 @@ use std::net::IpAddr;
 use bytes::{Buf, Bytes};
 
 use crate::pipeline::throttling;
-use crate::router::{self, RequestHead};
-use crate::{Answer, ApiError, ErrorResponse, ListenerScope, Principal, Reply, RequestContext, RequestError};
+use crate::{Answer, ErrorResponse, ListenerScope, Reply, RequestContext, RequestError};
+use crate::{RequestHead, router};
 use kavka_protocol::messages::{EnvelopeRequest, EnvelopeResponse};
 use kavka_protocol::records::principal::default_principal_data::DefaultPrincipalData;
-use kavka_protocol::{Decodable, ErrorCode};
+use kavka_protocol::{ApiError, Decodable, ErrorCode};
+use kavka_security::Principal;
 use kavka_security::acl::AclOperation;
 
 pub async fn handle(
@@ -28,7 +29,7 @@ pub async fn handle(
     let client_address = decode_address(&request.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
     let mut frame = request.request_data;
     let size = frame.len();
-    let head = RequestHead::decode(&mut frame).map_err(error_code)?;
+    let head = RequestHead::decode(&mut frame, None).map_err(error_code)?;
     if !head.api_key.is_forwardable() {
         return Err(ErrorCode::InvalidRequest.into());
     }

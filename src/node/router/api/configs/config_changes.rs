@@ -9,17 +9,17 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use super::alter_configs;
 use crate::pipeline::forwarding;
 use crate::pipeline::repeats::duplicates;
-use crate::{ApiError, Broker, ListenerScope, RequestContext};
+use crate::{Broker, ListenerScope, RequestContext};
+use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::dynamic_config::{self, ListChange};
 use kavka_controller::settings::configs::{
     AlterOperation, ConfigAlteration, RequestRoute, ResourceAlteration, ResourceChanges,
 };
 use kavka_controller::settings::protection::ProtectionCheck;
-use kavka_metadata::{ConfigResource, ConfigResourceType};
 use kavka_protocol::messages::IncrementalAlterConfigsRequest;
 use kavka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kavka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 use kavka_security::sasl;
 
@@ -157,7 +157,7 @@ async fn store(
     };
     let results = context
         .controller()?
-        .alter_configs_by(route, &asker, alterations, changes.validate_only)
+        .alter_configs(route, &asker, alterations, changes.validate_only)
         .await?;
     context.broker.wait_until_published().await;
     let results = changes.resources.iter().zip(results);

@@ -12,9 +12,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use kavka_api::reply::ResponseHead;
-use kavka_api::router::{self, RequestHead};
-use kavka_api::{RequestError, ResponseFrame};
+use kavka_api::{RequestError, RequestHead, ResponseFrame, ResponseHead};
 use kavka_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
@@ -139,7 +137,7 @@ impl SaslAuthenticator {
 
     fn handle_before_tokens(&mut self, frame: Bytes) -> Result<LoginStep, LoginFailure> {
         let mut body = frame.clone();
-        let head = RequestHead::decode(&mut body)?;
+        let head = RequestHead::decode(&mut body, None)?;
         match head.api_key {
             ApiKey::ApiVersions if matches!(self.state, LoginState::Initial) => {
                 Ok(LoginStep::ApiVersions(frame))
@@ -226,7 +224,7 @@ impl TokenExchange {
 
     fn handle_request(&mut self, frame: Bytes, now_ms: i64) -> Result<LoginStep, LoginFailure> {
         let mut body = frame.clone();
-        let head = RequestHead::decode(&mut body)?;
+        let head = RequestHead::decode(&mut body, None)?;
         if head.api_key != ApiKey::SaslAuthenticate {
             let mut failure = LoginFailure::silent(unexpected_request(head.api_key, "authentication"));
             if frame.len() <= REFUSED_REQUEST_BYTES_MAX {
@@ -329,7 +327,7 @@ fn decode<T: Decodable>(head: &RequestHead, body: Bytes) -> Result<T, RequestErr
             version: head.api_version,
         });
     }
-    router::decode(head.api_key, head.api_version, body)
+    kavka_api::decode(head.api_key, head.api_version, body)
 }
 
 fn encode(request: &RequestHead, response: &impl Encodable) -> Result<ResponseFrame, RequestError> {
