@@ -16,6 +16,7 @@ use kavka_copying::acls::order::change_in_order;
 use kavka_copying::acls::resources_of;
 use kavka_copying::acls::rules::{self, CLUSTER, GROUP, Owners, Reach, Resources, TOPIC, allows};
 use kavka_copying::completeness::{Judgement, Kind, OnLoss, Part};
+use kavka_copying::outcomes::{Message, Outcome};
 use kavka_copying::reading::cluster_id;
 use kavka_copying::reading::trust::Trust;
 use kavka_copying::selection::Selection;
@@ -153,7 +154,7 @@ fn known_entries(acls: &[Acl], judgement: &mut Judgement) -> rules::Acls {
 fn allow_opening(settings: &Restoration, judgement: &RefCell<Judgement>, why: &str) -> CopyResult {
     let text = format!("{why} So the topics may be more open than they were.");
     if settings.on_loss == OnLoss::Fail || settings.acls == RestoredAcls::All {
-        refuse!("{text} To restore them even so, add --no-acls or --accept-loss, without --acls.");
+        refuse!(Message::from(text).and(" ", Outcome::WouldBeMoreOpen));
     }
     judgement.borrow_mut().add(Kind::LeftOut, Part::Acls, text);
     Ok(())

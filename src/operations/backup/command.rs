@@ -232,7 +232,7 @@ fn unused_keys(url: &str, properties: &BTreeMap<String, String>) -> Vec<String> 
 }
 
 fn remark(text: &str) {
-    printer(std::io::stderr, false)(text);
+    printer(std::io::stderr, false)(&text.into());
 }
 
 pub fn open(call: &Call, writes: bool) -> ToolResult<Backup> {

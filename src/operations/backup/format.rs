@@ -245,7 +245,7 @@ pub fn decode<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> CopyResult<T> {
 }
 
 pub fn encode(document: &impl Serialize) -> CopyResult<String> {
-    serde_json::to_string(document).map_err(|error| CopyError::Fatal(error.to_string()))
+    serde_json::to_string(document).map_err(|error| CopyError::Fatal(error.to_string().into()))
 }
 
 pub fn wrap(document: &impl Serialize) -> CopyResult<String> {
@@ -259,9 +259,12 @@ pub fn wrap(document: &impl Serialize) -> CopyResult<String> {
 pub fn unwrap<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> CopyResult<T> {
     let Version { version } = decode(key, bytes)?;
     if version != VERSION {
-        return Err(CopyError::Fatal(format!(
-            "The backup's {key} has the format version {version}, and this kavka knows only {VERSION}."
-        )));
+        return Err(CopyError::Fatal(
+            format!(
+                "The backup's {key} has the format version {version}, and this kavka knows only {VERSION}."
+            )
+            .into(),
+        ));
     }
     match serde_json::from_slice::<Envelope<'_>>(bytes) {
         Ok(it) if it.sha256 == sha256(it.content.get().as_bytes()) => {

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use super::format::{Checkpoint, ClockJump};
+use kavka_copying::outcomes::Outcome;
 use kavka_shell::time::iso;
 
 const JUMP_MIN: Duration = Duration::from_secs(60);
@@ -97,12 +98,8 @@ impl Keeping {
 
 impl Checkpoint {
     pub(super) fn last_copy_warning(&self) -> Option<String> {
-        self.holds_last_copy.then(|| {
-            format!(
-                "The cluster has lost all its topics, or records of them all, so this backup may have the \
-                 only copy. Its checkpoints stay until those topics are restored. {WAY_ON}"
-            )
-        })
+        self.holds_last_copy
+            .then(|| format!("{} {WAY_ON}", Outcome::ClusterLost))
     }
 }
 

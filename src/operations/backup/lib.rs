@@ -60,6 +60,7 @@ pub use restore::{Restoration, RestoredAcls};
 
 use kavka_buckets::Bucket;
 use kavka_copying::Print;
+use kavka_copying::outcomes::Message;
 use kavka_copying::sentences::some_of;
 use kavka_io::clock::Clock;
 use kavka_shell::Tool;
@@ -82,12 +83,12 @@ pub struct Backup {
 }
 
 impl Backup {
-    pub(crate) fn say(&self, line: impl AsRef<str>) {
-        (self.print)(line.as_ref());
+    pub(crate) fn say(&self, line: impl Into<Message>) {
+        (self.print)(&line.into());
     }
 
-    pub(crate) fn remark(&self, line: impl AsRef<str>) {
-        (self.print_remark)(line.as_ref());
+    pub(crate) fn remark(&self, line: impl Into<Message>) {
+        (self.print_remark)(&line.into());
     }
 
     /// `kind` is "topics" or "groups".

@@ -10,6 +10,7 @@ use super::Backup;
 use super::budgets::UPLOAD_SHARE_MAX;
 use super::format::{self, CHECKPOINT_BYTES_MAX, LABEL_KEY, Manifest, Object, damaged};
 use kavka_buckets::{StoreError, StoreResult};
+use kavka_copying::outcomes::Outcome;
 use kavka_copying::{CopyError, CopyResult};
 
 /// A call gets five seconds more for each MiB.
@@ -99,7 +100,10 @@ impl Backup {
                 format!("it is not a valid manifest of {topic}"),
             )),
             Err(CopyError::Store(error)) if error.is_loss() => {
-                Err(StoreError::Damaged(format!("{error}. It leads to all offsets of {topic}.")).into())
+                let damage = Outcome::DamagedTopic {
+                    topic: topic.to_owned(),
+                };
+                Err(StoreError::Damaged(format!("{error}. {damage}")).into())
             }
             Err(error) => Err(error),
         }
@@ -128,10 +132,13 @@ impl Backup {
             bytes: bytes.len(),
         };
         if object.parts().is_err() {
-            return Err(CopyError::Fatal(format!(
-                "{} would be too large to be read again. Split the topics among several backups.",
-                object.key
-            )));
+            return Err(CopyError::Fatal(
+                format!(
+                    "{} would be too large to be read again. Split the topics among several backups.",
+                    object.key
+                )
+                .into(),
+            ));
         }
         let _share = self
             .budgets

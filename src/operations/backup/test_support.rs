@@ -75,7 +75,7 @@ pub fn read_edited(mut input: &[u8]) -> String {
         bucket: Arc::new(store),
         prefix: PREFIX.to_owned(),
         clock: Arc::new(SystemClock::new()),
-        print: Box::new(move |line| lines.borrow_mut().push(line.to_owned())),
+        print: Box::new(move |line| lines.borrow_mut().push(line.to_string())),
         print_remark: Box::new(|_| {}),
         second: Duration::from_secs(1),
         budgets: Default::default(),

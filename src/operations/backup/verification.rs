@@ -18,6 +18,7 @@ use super::format::{Catalog, Checkpoint, Object, Piece, checkpoint_key};
 use super::schemas::Schemas;
 use super::walk::Walk;
 use kavka_copying::completeness::{Judgement, Kind, OnLoss, Part, Stage};
+use kavka_copying::outcomes::{Message, Outcome};
 use kavka_copying::{CopyResult, refuse};
 use kavka_shell::units::{bytes, counted};
 
@@ -42,7 +43,7 @@ struct Check<'a> {
     /// The objects up to this number are left to an earlier checkpoint.
     checked_to: Option<u64>,
     has_read_catalog: bool,
-    faults: RefCell<Vec<String>>,
+    faults: RefCell<Vec<Message>>,
 }
 
 impl Backup {
@@ -130,12 +131,15 @@ impl Verification<'_> {
                     continue;
                 } else if number > first_lacking {
                     let lacking = counted((number - first_lacking) as usize, "checkpoint");
-                    faults.push(format!(
-                        "The backup lacks {lacking}, from {} on.",
-                        checkpoint_key(first_lacking)
-                    ));
+                    faults.push(
+                        format!(
+                            "The backup lacks {lacking}, from {} on.",
+                            checkpoint_key(first_lacking)
+                        )
+                        .into(),
+                    );
                 }
-                faults.iter().for_each(|text| backup.say(text));
+                faults.iter().for_each(|text| backup.say(text.clone()));
                 (count, fault_count) = (count + 1, fault_count + faults.len());
                 if check.has_read_catalog {
                     checked_to = Some(number);
@@ -145,7 +149,7 @@ impl Verification<'_> {
         match (fault_count, count) {
             (0, 0) => refuse!("Nothing was verified, because it has just expired. Try again."),
             (0, _) => Ok(count),
-            _ => refuse!("The backup has {}.", counted(fault_count, "fault")),
+            _ => refuse!(Outcome::Faults { count: fault_count }),
         }
     }
 
@@ -166,7 +170,7 @@ impl Verification<'_> {
 impl Check<'_> {
     fn note(&self, result: CopyResult) -> CopyResult {
         match result {
-            Err(error) if error.is_loss() => self.faults.borrow_mut().push(error.to_string()),
+            Err(error) if error.is_loss() => self.faults.borrow_mut().push(error.into()),
             result => result?,
         }
         Ok(())

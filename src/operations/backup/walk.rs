@@ -13,7 +13,9 @@ use futures_util::stream::FuturesOrdered;
 use super::budgets::Share;
 use super::format::{Manifest, PIECES_IN_A_LIST, Piece, Span, damaged, joined};
 use super::{Backup, runs};
+use kavka_concepts::TopicPartition;
 use kavka_copying::batches::Copies;
+use kavka_copying::outcomes::{Message, Outcome};
 use kavka_copying::{CopyError, CopyResult};
 
 const WAVE_BYTES: usize = 8 << 20;
@@ -33,7 +35,7 @@ pub struct Walk<'a> {
 enum Entry {
     Records(Piece, Vec<Span>),
     List(Piece, Vec<Span>),
-    Damage(String, Vec<Span>),
+    Damage(Message, Vec<Span>),
     /// The walk ends here, but only after all that lies before.
     Failure(CopyError),
 }
@@ -41,7 +43,7 @@ enum Entry {
 /// What objects in a row give to the partitions that need them, or why one object cannot.
 pub(crate) struct Step<'a> {
     pub spans: Vec<Span>,
-    pub copies: Result<Vec<Copies>, String>,
+    pub copies: Result<Vec<Copies>, Message>,
     /// Other walks, and the next step of this one, may wait until it is dropped.
     _share: Share<'a>,
 }
@@ -244,19 +246,9 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn describe(&self, error: &CopyError, spans: &[Span]) -> String {
-        let ranges = spans.iter().map(|it| {
-            format!(
-                "{} to {} of {}-{}",
-                it.start,
-                it.end - 1,
-                self.manifest.topic,
-                it.partition
-            )
-        });
-        format!(
-            "{error}. It held the offsets {}.",
-            Vec::from_iter(ranges).join(", ")
-        )
+    fn describe(&self, error: &CopyError, spans: &[Span]) -> Message {
+        let name = |span: &Span| TopicPartition::new(self.manifest.topic.as_str(), span.partition as i32);
+        let spans = spans.iter().map(|it| (name(it), it.start..it.end)).collect();
+        Message::from(error.to_string()).and(". ", Outcome::DamagedOffsets { spans })
     }
 }

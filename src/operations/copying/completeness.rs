@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use crate::{CopyResult, refuse};
+use crate::outcomes::{Level, Message, Outcome};
+use crate::{CopyError, CopyResult, refuse};
 use kavka_cluster_client::mirror_state::Phase;
 use kavka_concepts::TopicPartition;
 use kavka_io::switches::{Rule, is_off};
@@ -112,7 +113,7 @@ pub enum TopicFate {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Judgement {
-    findings: BTreeMap<(Kind, Part), BTreeSet<String>>,
+    findings: BTreeMap<(Kind, Part), BTreeSet<Message>>,
     /// The topics that need each cure.
     cures: BTreeMap<Cure, BTreeSet<String>>,
 }
@@ -129,7 +130,7 @@ pub fn lacking_beginning(source: &Range<i64>, copy: &Range<i64>) -> Option<Range
 
 impl Judgement {
     /// `text` is one or more whole sentences that name their subject.
-    pub fn add(&mut self, kind: Kind, part: Part, text: impl Into<String>) {
+    pub fn add(&mut self, kind: Kind, part: Part, text: impl Into<Message>) {
         self.findings.entry((kind, part)).or_default().insert(text.into());
     }
 
@@ -202,11 +203,11 @@ impl Judgement {
 
     /// Notes that a part could not be compared, if `result` is an error. `what` is such as "The ACLs".
     pub fn seen<T>(&mut self, part: Part, what: &str, result: CopyResult<T>) -> Option<T> {
-        let note = |error| {
+        let note = |error: CopyError| {
             self.add(
                 Kind::Unseen,
                 part,
-                format!("{what} could not be compared. {error}"),
+                Message::from(format!("{what} could not be compared.")).and(" ", error),
             )
         };
         result.map_err(note).ok()
@@ -239,24 +240,31 @@ impl Judgement {
     }
 
     /// Every loss, since nobody can accept one that is not named.
-    pub fn losses(&self) -> Vec<String> {
+    fn each_loss(&self) -> impl Iterator<Item = &Message> {
         let losses = self.findings.iter().filter(|((kind, _), _)| kind.is_loss());
-        losses.flat_map(|(_, texts)| texts.iter().cloned()).collect()
+        losses.flat_map(|(_, texts)| texts)
+    }
+
+    pub fn losses(&self) -> Vec<String> {
+        self.each_loss().map(Message::to_string).collect()
     }
 
     /// The first findings of each wanted kind. They are few enough for a report to `kavka status`.
-    pub fn summary(&self, is_wanted: impl Fn(Kind) -> bool) -> Vec<String> {
+    pub fn first_findings(&self, is_wanted: impl Fn(Kind) -> bool) -> Vec<Message> {
         let mut lines = Vec::new();
         for (_, texts) in self.findings.iter().filter(|((kind, _), _)| is_wanted(*kind)) {
             lines.extend(texts.iter().take(NAMED_MAX).cloned());
             if texts.len() > NAMED_MAX {
-                lines.push(format!(
-                    "There are {} more findings of this kind.",
-                    texts.len() - NAMED_MAX
-                ));
+                let count = texts.len() - NAMED_MAX;
+                lines.push(format!("There are {count} more findings of this kind.").into());
             }
         }
         lines
+    }
+
+    /// The first findings as they are stored.
+    pub fn summary(&self, is_wanted: impl Fn(Kind) -> bool) -> Vec<String> {
+        Vec::from_iter(self.first_findings(is_wanted).iter().map(Message::to_string))
     }
 
     /// The findings that are no loss.
@@ -265,18 +273,19 @@ impl Judgement {
     }
 
     /// Names the findings through `remark`, which prints to stderr, and fails at a loss that is not accepted.
-    pub fn conclude(&self, on_loss: OnLoss, remark: &dyn Fn(&str)) -> CopyResult {
-        for note in self.notes() {
-            remark(&format!("Note: {note}"));
+    pub fn conclude(&self, on_loss: OnLoss, remark: &dyn Fn(&Message)) -> CopyResult {
+        for note in self.first_findings(|kind| !kind.is_loss()) {
+            remark(&Level::Note.of(note));
         }
-        for loss in self.losses() {
-            match on_loss {
-                OnLoss::Fail => remark(&format!("Problem: {loss}")),
-                OnLoss::Accept => remark(&format!("Warning: {loss}")),
-            }
+        let level = match on_loss {
+            OnLoss::Fail => Level::Problem,
+            OnLoss::Accept => Level::AcceptedLoss,
+        };
+        for loss in self.each_loss() {
+            remark(&level.of(loss.clone()));
         }
         if on_loss == OnLoss::Fail && !self.is_complete() {
-            refuse!("The copy is not complete. If you can do without what it lacks, add --accept-loss.");
+            refuse!(Outcome::Incomplete);
         }
         Ok(())
     }
@@ -287,7 +296,6 @@ mod completeness_test {
     use std::cell::RefCell;
 
     use super::*;
-    use crate::CopyError;
 
     fn kinds(judgement: &Judgement) -> Vec<Kind> {
         judgement.findings.keys().map(|it| it.0).collect()
@@ -295,7 +303,7 @@ mod completeness_test {
 
     fn concluded(judgement: &Judgement, on_loss: OnLoss) -> (CopyResult, Vec<String>) {
         let lines = RefCell::new(Vec::new());
-        let result = judgement.conclude(on_loss, &|line| lines.borrow_mut().push(line.to_owned()));
+        let result = judgement.conclude(on_loss, &|line| lines.borrow_mut().push(line.to_string()));
         (result, lines.into_inner())
     }
 
@@ -354,6 +362,7 @@ mod completeness_test {
         judgement.seen::<()>(Part::Acls, "The ACLs", Err(CopyError::Refused("No.".into())));
         let error = concluded(&judgement, OnLoss::Fail).0.unwrap_err();
         assert!(error.to_string().contains("--accept-loss"));
+        assert_eq!(error.outcomes(), [Outcome::Incomplete]);
         let (result, lines) = concluded(&judgement, OnLoss::Accept);
         assert_eq!(result, Ok(()));
         assert_eq!(lines[4], "Warning: The ACLs could not be compared. No.");

@@ -200,7 +200,7 @@ impl TopicConfigs {
             (true, _, None) => {
                 return Err(CopyError::Refused(format!(
                     "At the source it has the mark of a mirror, {MARK_KEY}={MARK}, but no state that can be read has the true value."
-                )));
+                ).into()));
             }
         };
         let retention = Retention::of(&values);

@@ -1,5 +1,6 @@
 //! Why a step of a mirror, a backup or a restore has failed. Pure.
 
+use crate::outcomes::{Message, Outcome};
 use kavka_buckets::StoreError;
 use kavka_cluster_client::{ClusterError, ClusterResult};
 use kavka_protocol::ErrorCode;
@@ -17,16 +18,23 @@ pub enum CopyError {
     Store(#[from] StoreError),
     /// The step may be tried again.
     #[error("{0}")]
-    Refused(String),
+    Refused(Message),
     /// The topic cannot be copied rightly any further.
     #[error("{0}")]
-    Stop(String),
+    Stop(Message),
     /// The process must end.
     #[error("{0}")]
-    Fatal(String),
+    Fatal(Message),
 }
 
 impl CopyError {
+    pub fn outcomes(&self) -> &[Outcome] {
+        match self {
+            Self::Refused(message) | Self::Stop(message) | Self::Fatal(message) => message.outcomes(),
+            Self::Source(_) | Self::Destination(_) | Self::Store(_) => &[],
+        }
+    }
+
     /// True if an object of a backup is missing or damaged.
     pub fn is_loss(&self) -> bool {
         matches!(self, Self::Store(error) if error.is_loss())
@@ -73,16 +81,33 @@ impl<T> At<T> for ClusterResult<T> {
     }
 }
 
+impl From<CopyError> for Message {
+    fn from(error: CopyError) -> Self {
+        Self::around(error.outcomes(), error.to_string())
+    }
+}
+
+/// Takes what `format!` takes, or an `Outcome` or a `Message`. `refuse!(error => "{error} More.")` keeps the
+/// outcomes of `error`.
 #[macro_export]
 macro_rules! refuse {
-    ($($message:tt)*) => {
-        return Err($crate::CopyError::Refused(format!($($message)*)))
+    ($inner:ident => $($text:tt)*) => {
+        $crate::refuse!($crate::outcomes::Message::around($inner.outcomes(), format!($($text)*)))
+    };
+    ($text:literal $($arguments:tt)*) => {
+        return Err($crate::CopyError::Refused(format!($text $($arguments)*).into()))
+    };
+    ($message:expr) => {
+        return Err($crate::CopyError::Refused($message.into()))
     };
 }
 
 #[macro_export]
 macro_rules! stop {
-    ($($message:tt)*) => {
-        return Err($crate::CopyError::Stop(format!($($message)*)))
+    ($text:literal $($arguments:tt)*) => {
+        return Err($crate::CopyError::Stop(format!($text $($arguments)*).into()))
+    };
+    ($message:expr) => {
+        return Err($crate::CopyError::Stop($message.into()))
     };
 }

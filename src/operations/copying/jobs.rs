@@ -7,18 +7,19 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use tokio::time::sleep;
 
+use crate::outcomes::{Message, Outcome};
 use crate::{CopyError, CopyResult};
 
 pub struct Jobs<'p> {
     /// It is "mirror" or "backup".
     owner: &'static str,
     second: Duration,
-    print: &'p dyn Fn(&str),
+    print: &'p dyn Fn(&Message),
     pub failures: RefCell<BTreeMap<String, String>>,
 }
 
 impl<'p> Jobs<'p> {
-    pub fn new(owner: &'static str, second: Duration, print: &'p dyn Fn(&str)) -> Self {
+    pub fn new(owner: &'static str, second: Duration, print: &'p dyn Fn(&Message)) -> Self {
         Self {
             owner,
             second,
@@ -59,15 +60,13 @@ impl<'p> Jobs<'p> {
         let mut failures = self.failures.borrow_mut();
         match result {
             Ok(()) if failures.remove(job).is_some() => {
-                (self.print)(&format!("The {} continues {job}.", self.owner))
+                (self.print)(&format!("The {} continues {job}.", self.owner).into())
             }
             Ok(()) => {}
             Err(error) => {
                 if failures.insert(job.to_owned(), error.to_string()) != Some(error.to_string()) {
-                    (self.print)(&format!(
-                        "The {} fails in {job}, and keeps trying. {error}",
-                        self.owner
-                    ));
+                    let (owner, job) = (self.owner, job.to_owned());
+                    (self.print)(&Message::from(Outcome::JobFails { owner, job }).and(" ", error));
                 }
             }
         }

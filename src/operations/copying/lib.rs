@@ -15,6 +15,7 @@
 //! destination, opening    the calls that write to kavka; makes a finished copy writable
 //! store, upstream         writes the state (`cluster_client/mirror_state.rs`); reads that of a source
 //! jobs                    repeats the jobs of a process
+//! outcomes                what a command tells and other code must tell apart, and its wording (pure)
 //! error, sentences        why a step has failed; lists of names for the user (pure)
 //! ```
 //!
@@ -38,6 +39,7 @@ pub mod jobs;
 pub mod matching;
 pub mod metrics;
 pub mod opening;
+pub mod outcomes;
 pub mod positions;
 pub mod reading;
 pub mod retention;
@@ -53,4 +55,4 @@ pub use error::{At, CopyError, CopyResult};
 pub const SIDE_BY_SIDE: usize = 8;
 
 /// It takes one line that is meant for the user.
-pub type Print = Box<dyn Fn(&str)>;
+pub type Print = Box<dyn Fn(&outcomes::Message)>;

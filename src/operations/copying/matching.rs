@@ -14,6 +14,7 @@ use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::outcomes::Outcome;
 use crate::reading::records::{Content, RecordWalk};
 use crate::reading::session::{fetch_alone, fetch_together};
 use crate::reading::{Place, answer_for, epoch_ends, silence, some_offsets};
@@ -182,11 +183,11 @@ fn judge_epochs(tail: &Tail<'_>, epoch_end: ClusterResult<(i32, i64)>) -> CopyRe
         _ if tail.source_epoch.is_none() => Ok(Epochs::Unknown),
         Err(error) if unanswerable.contains(&error.code()) => Ok(Epochs::Unknown),
         Err(error) => Err(error).at_source(),
-        Ok((_, end)) if (0..tail.end).contains(&end) => stop!(
-            "The source has lost the offsets {end} to {} of {}, which were already copied.",
-            tail.end - 1,
-            tail.source.name
-        ),
+        Ok((_, end)) if (0..tail.end).contains(&end) => stop!(Outcome::SourceLostOffsets {
+            name: tail.source.name.clone(),
+            first: end,
+            last: tail.end - 1
+        }),
         Ok((epoch, _)) if Some(epoch) == tail.source_epoch => Ok(Epochs::Agree),
         Ok(_) if tail.end == tail.skipped_to => Ok(Epochs::Unknown),
         Ok(_) => Ok(Epochs::Differ),
@@ -309,16 +310,11 @@ async fn match_tail(source: &Cluster, tail: &Tail<'_>, epochs: Epochs) -> CopyRe
         has_it => has_it?,
     };
     if !has_it.unwrap_or(epochs != Epochs::Differ) {
-        let third = match tail.copy {
-            LastCopied::At(..) => ", or somebody has written to the copy while its mark was off",
-            LastCopied::Stored(..) => "",
-        };
-        stop!(
-            "The source lacks the record at offset {} of {}. It has lost records, or the topic was \
-             recreated{third}.",
-            tail.end - 1,
-            tail.source.name
-        );
+        stop!(Outcome::SourceLacksRecord {
+            name: tail.source.name.clone(),
+            offset: tail.end - 1,
+            is_writable: matches!(tail.copy, LastCopied::At(..))
+        });
     }
     Ok(())
 }

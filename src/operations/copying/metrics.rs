@@ -23,7 +23,7 @@ pub async fn serve_page(setting: &str, address: Option<&str>, page: &dyn Fn() ->
         let server = kavka_metrics::bind(address)
             .and_then(|listener| MetricsServer::start(listener, Arc::new(registry), &Handle::current()));
         if let Err(error) = &server {
-            return CopyError::Fatal(format!("Cannot listen at {setting}={address}: {error}"));
+            return CopyError::Fatal(format!("Cannot listen at {setting}={address}: {error}").into());
         }
         while let Some(reply) = requests.recv().await {
             let _ = reply.send(page());

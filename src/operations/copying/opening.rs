@@ -6,6 +6,7 @@ use futures_util::{StreamExt, stream};
 
 use crate::configs::{Values, about_refusal};
 use crate::destination::{Destination, Failures};
+use crate::outcomes::{Level, Message, Outcome};
 use crate::reading::{Offsets, about, answer_for, some_offsets};
 use crate::{At, CopyError, CopyResult, SIDE_BY_SIDE};
 use kavka_cluster_client::admin::offsets::IsolationLevel;
@@ -39,7 +40,7 @@ impl Destination {
     pub async fn unmark(
         &self,
         wanted: &BTreeMap<String, Values>,
-        remark: &dyn Fn(&str),
+        remark: &dyn Fn(&Message),
     ) -> CopyResult<Failures> {
         let mut unset = self.set_configs(wanted).await?;
         let mut marked = Vec::from_iter(
@@ -49,7 +50,7 @@ impl Destination {
                 .cloned(),
         );
         for (name, key, error) in unset.refused {
-            remark(&format!("Warning: {}", about_refusal(&name, &key, &error)));
+            remark(&Level::Warning.of(about_refusal(&name, &key, &error)));
             marked.extend((key == MARK_KEY).then_some(name));
         }
         marked.retain(|name| !unset.failures.contains_key(name));
@@ -62,7 +63,7 @@ impl Destination {
         &self,
         copy: &Metadata,
         copy_ends: &Offsets,
-        say: &dyn Fn(&str),
+        say: &dyn Fn(&Message),
     ) -> CopyResult<Failures> {
         let (mut names, mut failures) = (Vec::from_iter(copy_ends.keys().cloned()), Failures::new());
         self.cluster.settle().await;
@@ -83,7 +84,7 @@ impl Destination {
     }
 
     /// For logs that an earlier run has opened. A power loss may have taken its abort markers since.
-    pub async fn abort_again(&self, copy_ends: &Offsets, say: &dyn Fn(&str)) -> CopyResult<Failures> {
+    pub async fn abort_again(&self, copy_ends: &Offsets, say: &dyn Fn(&Message)) -> CopyResult<Failures> {
         let attempt = async || {
             let mut names = Vec::from_iter(copy_ends.keys().cloned());
             let stable = self
@@ -102,7 +103,7 @@ impl Destination {
         &self,
         names: &[TopicPartition],
         copy_ends: &Offsets,
-        say: &dyn Fn(&str),
+        say: &dyn Fn(&Message),
     ) -> CopyResult<Failures> {
         let mut failures = Failures::new();
         let producers = self
@@ -122,7 +123,8 @@ impl Destination {
                     say(&format!(
                         "Aborted the transaction that was open in {name} since offset {}.",
                         producer.current_txn_start_offset
-                    ));
+                    )
+                    .into());
                 }
             }
             ClusterResult::Ok(())
@@ -145,9 +147,7 @@ impl Destination {
             if answer_for(&stable, name)? < copy_ends[name].min(answer_for(&ends, name)?) {
                 // It may be one of this cluster's own, from before a reversal, and those are not aborted on a
                 // guess.
-                let text = format!(
-                    "A transaction is still open in {name}. If it stays open, `kavka status` says how to end it."
-                );
+                let text = Outcome::StillOpen { name: name.clone() }.to_string();
                 return Err(ClusterError::api(ErrorCode::RequestTimedOut, text));
             }
             Ok(())

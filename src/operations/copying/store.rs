@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 use crate::acls::guards::CURE_OF_LOCKOUT;
+use crate::outcomes::Outcome;
 use crate::{At, CopyError, CopyResult};
 use kavka_cluster_client::admin::topics::NewTopic;
 use kavka_cluster_client::mirror_state::{Change, STATE_TOPIC, State, read_changes};
@@ -143,9 +144,7 @@ impl Store {
             return Err(CopyError::Destination(ErrorCode::NotLeaderOrFollower.into()));
         }
         if end < from || is_made_anew {
-            return Err(CopyError::Fatal(format!(
-                "{STATE_TOPIC} has lost records. Start the command again."
-            )));
+            return Err(CopyError::Fatal(Outcome::StateLost.into()));
         }
         // Compaction may have removed the last records, if they were tombstones.
         let mut state = self.state.borrow_mut();
@@ -188,11 +187,9 @@ impl Store {
 
     fn check_owner(&self) -> CopyResult {
         match self.owner.get() {
-            Some((name, owner)) if self.state().mirrors.get(name).map(|it| it.owner) != Some(*owner) => {
-                Err(CopyError::Fatal(format!(
-                    "Another process has taken over the mirror {name}, so this one ends."
-                )))
-            }
+            Some((name, owner)) if self.state().mirrors.get(name).map(|it| it.owner) != Some(*owner) => Err(
+                CopyError::Fatal(Outcome::TakenOver { mirror: name.clone() }.into()),
+            ),
             _ => Ok(()),
         }
     }

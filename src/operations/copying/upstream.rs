@@ -2,6 +2,7 @@
 
 use futures_util::future::join_all;
 
+use crate::outcomes::Outcome;
 use crate::{At, CopyResult, refuse};
 use kavka_cluster_client::admin::copies::CopySupport;
 use kavka_cluster_client::mirror_state::{STATE_TOPIC, State, read_changes};
@@ -27,7 +28,7 @@ pub async fn read_upstream(cluster: &Cluster, source: &Metadata, upstream: &mut 
         Err(error) if error.code() == ErrorCode::TopicAuthorizationFailed => Ok(()),
         Ok(Some((_, end))) if end < from => {
             *upstream = State::default();
-            refuse!("The source's {STATE_TOPIC} has lost records.")
+            refuse!(Outcome::UpstreamStateLost)
         }
         read => read.map(drop).at_source(),
     }

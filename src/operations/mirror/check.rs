@@ -18,6 +18,7 @@ use kavka_copying::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFat
 use kavka_copying::configs::{COPIED_KEYS, TOPICS_AT_ONCE, TopicConfigs, Values, is_refusal};
 use kavka_copying::destination::Failures;
 use kavka_copying::disks::sizes_on_disk;
+use kavka_copying::outcomes::Level;
 use kavka_copying::positions::{Group, TopicIds};
 use kavka_copying::reading::session::fetch_alone;
 use kavka_copying::reading::vanished::Vanished;
@@ -135,7 +136,7 @@ impl Mirror {
         // The size is a guess, and tiering or a shorter retention may make room, so this fails nothing.
         lack_of_room
             .iter()
-            .for_each(|text| self.remark(format!("Warning: {text}")));
+            .for_each(|text| self.remark(Level::Warning.of(text)));
         let verdict = judgement
             .clone()
             .without(&obstacles)

@@ -123,8 +123,9 @@ impl Mirror {
         }
         let mut known = Vec::from_iter(topics.keys().chain(left_out.keys()).map(String::as_str));
         known.sort_unstable();
-        let error =
-            |pattern: &str| CopyError::Refused(format!("No topic of the mirror {name} matches '{pattern}'."));
+        let error = |pattern: &str| {
+            CopyError::Refused(format!("No topic of the mirror {name} matches '{pattern}'.").into())
+        };
         let unmatched = patterns.all_unmatched(&known);
         if topics.is_empty() {
             return Err(error(unmatched.first().copied().unwrap_or_default()));

@@ -53,6 +53,7 @@ use kavka_cluster_client::Cluster;
 use kavka_cluster_client::mirror_state::State;
 use kavka_copying::Print;
 use kavka_copying::destination::Destination;
+use kavka_copying::outcomes::Message;
 use kavka_copying::store::Store;
 use kavka_io::clock::Clock;
 
@@ -87,12 +88,12 @@ impl Mirror {
         }
     }
 
-    fn say(&self, line: impl AsRef<str>) {
-        (self.print)(line.as_ref());
+    fn say(&self, line: impl Into<Message>) {
+        (self.print)(&line.into());
     }
 
-    fn remark(&self, line: impl AsRef<str>) {
-        (self.print_remark)(line.as_ref());
+    fn remark(&self, line: impl Into<Message>) {
+        (self.print_remark)(&line.into());
     }
 
     fn seconds(&self, count: u32) -> Duration {

@@ -8,6 +8,7 @@ use crate::survey::Survey;
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::{Change, Phase, State, TopicEntry};
 use kavka_copying::completeness::Kind;
+use kavka_copying::outcomes::Outcome;
 use kavka_copying::reading::vanished::Vanished;
 use kavka_copying::reading::{Offsets, id_of, offsets, partitions_of};
 use kavka_copying::selection::Patterns;
@@ -34,10 +35,7 @@ impl Mirror {
                 topics.extend(is_wanted.then_some((name, entry)));
             }
             if topics.is_empty() {
-                refuse!(
-                    "None of these topics is stopped. One that is promoted or lacks records is copied again \
-                     only if --topics has its exact name."
-                );
+                refuse!(Outcome::NothingToRecopy);
             }
             let Survey { copy, upstream, .. } = survey;
             // A broker that is cut off still shows a topic that was deleted since.
@@ -48,9 +46,7 @@ impl Mirror {
             let listed_ends = Box::pin(self.writable_ends(&topics, &copy)).await?;
             for (name, entry) in &topics {
                 if !answers.is_shown_by_all(name) || !self.settings.has_topic(name) {
-                    refuse!(
-                        "The source has no {name} that this mirror would copy, so this may be the only copy. Promote it with --force, or delete it with `kavka topics`."
-                    );
+                    refuse!(Outcome::OnlyCopy { topic: name.clone() });
                 }
                 if upstream.topics.get(name).is_some_and(|it| {
                     it.source_id == entry.id
@@ -105,7 +101,9 @@ impl Mirror {
         // A broker that is cut off would still show the old state, but it cannot take a write.
         let write_again = |state: &State| match state.topics.get(topic) {
             Some(found) if found.phase == entry.phase => Ok(vec![Change::put(topic, found)]),
-            _ => refuse!("Another process has changed {topic} meanwhile, so it was not deleted."),
+            _ => refuse!(Outcome::ChangedMeanwhile {
+                topic: topic.to_owned()
+            }),
         };
         self.store.update(&write_again).await?;
         let names = Vec::from_iter(listed_ends.keys().filter(|it| *it.topic == *topic).cloned());

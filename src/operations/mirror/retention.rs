@@ -11,6 +11,7 @@ use kavka_concepts::copy_append::MARK_KEY;
 use kavka_copying::configs::{POLICY, Values, is_marked};
 use kavka_copying::destination::{Failures, first_of};
 use kavka_copying::disks::sizes_on_disk;
+use kavka_copying::outcomes::Level;
 use kavka_copying::positions::TopicIds;
 use kavka_copying::retention::{BY_SIZE, BY_TIME, KEYS, OFF, limit, limits_in, reached_limits, remembered};
 use kavka_copying::{At, CopyResult, configs};
@@ -37,10 +38,10 @@ impl Mirror {
 
     pub(crate) fn warn_of_own_retention(&self) {
         for (key, value) in limits_in(&self.settings.topic_configs) {
-            self.remark(format!(
-                "Warning: topic.config.{key}={value} cannot keep records longer than the source does. Until \
+            self.remark(Level::Warning.of(format!(
+                "topic.config.{key}={value} cannot keep records longer than the source does. Until \
                  its promotion, a copy deletes whatever its source has deleted."
-            ));
+            )));
         }
     }
 
@@ -131,10 +132,10 @@ impl Mirror {
 
     pub(crate) fn warn_of_withheld_retention(&self, name: &str) {
         for (key, value) in remembered(&self.state(), name).withheld {
-            self.remark(format!(
-                "Warning: {name} keeps {key}=-1, because the source's last known value could delete records \
+            self.remark(Level::Warning.of(format!(
+                "{name} keeps {key}=-1, because the source's last known value could delete records \
                  at once. This puts it back: kavka configs --alter --topic {name} --add-config {key}={value}"
-            ));
+            )));
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::survey::Survey;
 use kavka_cluster_client::mirror_state::{Phase, TopicEntry};
 use kavka_copying::CopyResult;
 use kavka_copying::completeness::{Cure, Judgement, Kind, Part, Stage, TopicFate};
+use kavka_copying::outcomes::Message;
 use kavka_copying::selection::Patterns;
 use kavka_copying::sentences::some_of;
 use kavka_shell::units::counted;
@@ -90,7 +91,7 @@ impl Mirror {
         compared: Comparisons,
         judgement: &mut Judgement,
     ) {
-        let (mut equal, mut cleaned, mut lag, mut faults) = (0, 0, 0, Vec::new());
+        let (mut equal, mut cleaned, mut lag, mut faults) = (0, 0, 0, Vec::<Message>::new());
         let mut deleted = 0;
         for (partition, it) in compared {
             deleted = it.deleted_here.saturating_add(deleted);
@@ -127,13 +128,15 @@ impl Mirror {
         match &entry.phase {
             Phase::Stopped { reason, .. } => {
                 judgement.topic(name, &TopicFate::Stopped(reason.clone()), Stage::Growing);
-                faults.push(format!("It is stopped. {reason}"));
+                faults.push(format!("It is stopped. {reason}").into());
             }
             Phase::Promoted { .. } => line.push_str(", up to its promotion"),
             _ => {}
         }
         line.extend((lag > 0).then(|| format!(", {lag} more at the source")));
         self.say(line + ".");
-        faults.iter().for_each(|fault| self.say(format!("  {fault}")));
+        for fault in faults {
+            self.say(Message::around(fault.outcomes(), format!("  {fault}")));
+        }
     }
 }

@@ -279,7 +279,7 @@ impl Recorder<'_> {
                 "These groups may not be read, so their committed offsets are older or missing: {}. Allow \
                  Describe on them, or leave them out with --exclude-groups.",
                 some_of(published.unread.iter().cloned())
-            ))),
+            ).into())),
         };
         self.jobs.note(READING_GROUPS, denied);
         for name in published.topic_names() {

@@ -18,6 +18,7 @@
 use crate::format::{Manifest, Partition, generation_folder};
 use crate::runs::Draft;
 use kavka_copying::configs::Retention;
+use kavka_copying::outcomes::Outcome;
 use kavka_copying::reading::Place;
 use kavka_io::switches::{Rule, is_off};
 
@@ -241,7 +242,7 @@ impl Topic {
         };
         Some((
             cause,
-            format!("Compaction may have dropped a tombstone or a marker of {name} that the backup needs."),
+            Outcome::CompactedBeforeBackup { topic: name.clone() }.to_string(),
         ))
     }
 

@@ -239,7 +239,7 @@ impl Sink for Recorder<'_> {
         let mut ledger = self.ledger.borrow_mut();
         self.needs_survey.set(true);
         if let (CopyError::Stop(reason), Ok(_)) = (error, ledger.topic_of(route)) {
-            ledger.end(&route.name().topic, Cause::Diverged, reason);
+            ledger.end(&route.name().topic, Cause::Diverged, reason.to_string());
         }
     }
 }

@@ -131,7 +131,7 @@ impl Ledger {
                 (
                     TopicPartition::new(name.as_str(), index),
                     folder,
-                    route.map_err(CopyError::Refused),
+                    route.map_err(|reason| CopyError::Refused(reason.into())),
                 )
             })
         })

@@ -405,7 +405,7 @@ impl Recorder<'_> {
         };
         tokio::select! {
             biased;
-            () = stopped => Err(CopyError::Refused(verdict::STOPPED.to_owned())),
+            () = stopped => Err(CopyError::Refused(verdict::STOPPED.into())),
             result = read => result,
         }
     }

@@ -19,6 +19,7 @@ use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_config::describe::ConfigSource;
 use kavka_copying::configs::{self, COPIED_KEYS, Retention, TOPICS_AT_ONCE, TopicConfigs, Values};
 use kavka_copying::durability::MIN_ISR;
+use kavka_copying::outcomes::Outcome;
 use kavka_copying::reading::vanished::Vanished;
 use kavka_copying::reading::witnesses::look_for_new_brokers;
 use kavka_copying::reading::{Place, about, cluster_id, id_of, may_be};
@@ -84,7 +85,7 @@ impl Recorder<'_> {
             self.tell_of_choice(&names, &metadata);
         }
         let is_empty = names.is_empty() && !self.settings.selection.begins_with_all();
-        let error = is_empty.then(|| CopyError::Refused("--topics matches nothing.".to_owned()));
+        let error = is_empty.then(|| CopyError::Refused("--topics matches nothing.".into()));
         self.jobs.note(CHOOSING, error.map_or(Ok(()), Err));
         self.expect_topics(&metadata);
         let mut vanished = self.ledger.borrow().expected_topics.clone();
@@ -250,9 +251,11 @@ impl Recorder<'_> {
             refuse!("The cluster lists no broker.");
         }
         for name in missing {
-            self.ledger
-                .borrow_mut()
-                .end(&name, Cause::Gone, format!("{name} was deleted."));
+            self.ledger.borrow_mut().end(
+                &name,
+                Cause::Gone,
+                Outcome::Deleted { topic: name.clone() }.to_string(),
+            );
         }
         result
     }

@@ -10,6 +10,7 @@ use crate::findings::{Wanted, judge_checkpoint};
 use crate::format::{Catalog, Checkpoint, Lacks};
 use kavka_cluster_client::mirror_state::KEEPING_THE_COPY_COMPLETE;
 use kavka_copying::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate};
+use kavka_copying::outcomes::{Level, Message, Outcome};
 use kavka_copying::sentences::some_of;
 use kavka_copying::{CopyError, CopyResult, refuse};
 
@@ -153,19 +154,24 @@ impl Recorder<'_> {
         let judgement = judge_checkpoint(&caught_up, catalog, &Wanted::ALL);
         let verdict = match judgement.is_complete() || self.settings.on_loss == OnLoss::Accept {
             true => Ok(()),
-            false => Err(CopyError::Refused(judgement.summary(Kind::is_loss).join(" "))),
+            false => Err(CopyError::Refused(
+                judgement.summary(Kind::is_loss).join(" ").into(),
+            )),
         };
         self.jobs.note(KEEPING_THE_COPY_COMPLETE, verdict);
-        let mut notes = judgement.summary(|_| true);
-        notes.extend(self.keeping.explain(checkpoint));
+        let mut notes = judgement.first_findings(|_| true);
+        notes.extend(self.keeping.explain(checkpoint).map(Message::from));
         let half_restored = some_of(self.ledger.borrow().being_restored.iter().cloned());
         if !half_restored.is_empty() {
-            notes.push(format!(
-                "Until their restore ends, these topics are not backed up, and the checkpoint that they are \
-                 restored from does not expire: {half_restored}."
-            ));
+            notes.push(
+                Outcome::AwaitsRestores {
+                    topics: half_restored,
+                }
+                .into(),
+            );
         }
-        let mut told = BTreeSet::from_iter(self.notes.replace(notes.clone()));
+        let mut told =
+            BTreeSet::from_iter(self.notes.replace(notes.iter().map(Message::to_string).collect()));
         told.extend(
             catalog
                 .lacks
@@ -174,8 +180,8 @@ impl Recorder<'_> {
                 .chain(&catalog.lacks.records)
                 .cloned(),
         );
-        for note in notes.iter().filter(|it| !told.contains(*it)) {
-            self.backup.remark(format!("Note: {note}"));
+        for note in notes.into_iter().filter(|it| !told.contains(&**it)) {
+            self.backup.remark(Level::Note.of(note));
         }
     }
 
@@ -212,7 +218,7 @@ mod verdict_test {
 
     #[test]
     fn read_that_a_stop_cuts_short_is_not_called_a_failure() {
-        let cause = CopyError::Refused(STOPPED.to_owned()).to_string();
+        let cause = CopyError::Refused(STOPPED.into()).to_string();
         let text = describe_failure(READING_ACLS, &cause);
         assert!(text.contains("out of date") && !text.contains("failed"), "{text}");
         assert_eq!(

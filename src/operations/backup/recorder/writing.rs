@@ -38,6 +38,7 @@ use crate::format::{
 };
 use crate::schemas::SchemaReader;
 use kavka_buckets::StoreError;
+use kavka_copying::outcomes::{Outcome, WRITING_TO_THE_STORE};
 use kavka_copying::{CopyError, CopyResult, refuse};
 use kavka_io::switches::{Rule, is_off};
 use kavka_shell::time::iso;
@@ -102,12 +103,16 @@ impl<'a> Writer<'a> {
         };
         match writer.go_on_from(number).await {
             Err(error) if error.is_loss() => Err(CopyError::Fatal(match backup.has_expired(number).await {
-                Ok(true) => format!("Another process writes to {}. So this one ends.", backup.url),
+                Ok(true) => Outcome::OtherWriter {
+                    url: backup.url.clone(),
+                }
+                .into(),
                 Err(outage @ CopyError::Store(_)) => return Err(outage),
                 _ => format!(
                     "{error}\nThe backup cannot continue from there. Keep it for restores, and begin \
                      another in a new place."
-                ),
+                )
+                .into(),
             })),
             result => result,
         }
@@ -239,15 +244,14 @@ impl<'a> Writer<'a> {
 
     /// Repeats the step while the store is unavailable, until a single backup loses its patience.
     async fn insist<T>(&self, step: impl AsyncFn() -> CopyResult<T>) -> CopyResult<T> {
-        const JOB: &str = "writing to the store";
         loop {
             match step().await {
                 Err(error @ CopyError::Store(StoreError::Unavailable(_)))
                     if !self.recorder.has_lost_patience() =>
                 {
-                    self.recorder.jobs.note(JOB, Err(error))
+                    self.recorder.jobs.note(WRITING_TO_THE_STORE, Err(error))
                 }
-                result => return result.inspect(|_| self.recorder.jobs.note(JOB, Ok(()))),
+                result => return result.inspect(|_| self.recorder.jobs.note(WRITING_TO_THE_STORE, Ok(()))),
             }
             sleep(self.recorder.backup.second).await;
         }
@@ -434,7 +438,7 @@ impl<'a> Writer<'a> {
         let at_ms = now_ms.max(last.map_or(0, |it| it.at_ms.saturating_add(1)));
         let text = "The last checkpoint lies in the future, so the times of new ones are wrong too. Correct \
                     the clock, or begin another backup.";
-        let error = (at_ms > now_ms + 60_000).then(|| CopyError::Refused(text.to_owned()));
+        let error = (at_ms > now_ms + 60_000).then(|| CopyError::Refused(text.into()));
         self.recorder.jobs.note("keeping time", error.map_or(Ok(()), Err));
         at_ms
     }
@@ -572,10 +576,12 @@ impl<'a> Writer<'a> {
         let (backup, last) = (recorder.backup, last.as_ref());
         let (checkpoint, lines) = self.prepare(last).await?;
         if !self.insist(async || self.commit(&checkpoint, last).await).await? {
-            return Err(CopyError::Fatal(format!(
-                "Another process writes to {}, or the store has lost the last checkpoint. So this one ends.",
-                backup.url
-            )));
+            return Err(CopyError::Fatal(
+                Outcome::CheckpointRefused {
+                    url: backup.url.clone(),
+                }
+                .into(),
+            ));
         }
         if occasion != Occasion::Routine
             || last.is_none_or(|it| it.catalog != checkpoint.catalog || it.holdup != checkpoint.holdup)

@@ -10,6 +10,7 @@ use kavka_cluster_client::{ByPartition, ClusterResult};
 use kavka_concepts::TopicPartition;
 use kavka_copying::completeness::{Kind, OnLoss, Part};
 use kavka_copying::destination::Failures;
+use kavka_copying::outcomes::Outcome;
 use kavka_copying::reading::{about, some_offsets, spans};
 use kavka_copying::{At, CopyError, CopyResult};
 use kavka_protocol::special_timestamps::EARLIEST;
@@ -48,7 +49,7 @@ impl Restore<'_> {
                             target.partition(index)
                         );
                         self.note_shortfall(target, std::iter::once((index, log.end)));
-                        self.set_aside(&target.name, CopyError::Refused(text))?;
+                        self.set_aside(&target.name, CopyError::Refused(text.into()))?;
                     }
                     self.note_loss(target, index, deleted);
                     continue;
@@ -105,12 +106,11 @@ impl Restore<'_> {
         if offsets.is_empty() {
             return;
         }
-        let text = format!(
-            "{} has lost the restored offsets {} to {}. Delete the topic and run the restore again, or add --accept-loss.",
-            target.partition(index),
-            offsets.start,
-            offsets.end - 1
-        );
+        let text = Outcome::RestoredOffsetsLost {
+            name: target.partition(index),
+            first: offsets.start,
+            last: offsets.end - 1,
+        };
         self.judgement
             .borrow_mut()
             .add(Kind::Missing, Part::Records, text);

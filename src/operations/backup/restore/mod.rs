@@ -38,6 +38,7 @@ use kavka_cluster_client::mirror_state::{RestoreEntry, RestorePhase};
 use kavka_concepts::TopicPartition;
 use kavka_copying::completeness::{Judgement, OnLoss};
 use kavka_copying::destination::{Destination, Failures};
+use kavka_copying::outcomes::Level;
 use kavka_copying::selection::Selection;
 use kavka_copying::sentences::some_of;
 use kavka_copying::store::Store;
@@ -162,14 +163,14 @@ impl Backup {
                     .filter(|it| it.is_copying() && unguarded.contains(&it.name))
                 {
                     let why = "It would lack some of its ACLs, which --accept-loss accepts.";
-                    restore.leave_out(target, CopyError::Refused(why.to_owned()))?;
+                    restore.leave_out(target, CopyError::Refused(why.into()))?;
                 }
                 restore.drop_unfinished(&mut targets);
                 Box::pin(schemas.apply(judgement)).await?;
                 Box::pin(restore.bring_back(&checkpoint, &mut targets)).await
             };
             steps.await.or_else(|error| {
-                refuse!("{error}\nThe restore is not finished. It continues when it is run again.")
+                refuse!(error => "{error}\nThe restore is not finished. It continues when it is run again.")
             })?;
             restore.drop_unfinished(&mut targets);
             let verdict = restore.conclude(&checkpoint);
@@ -236,8 +237,11 @@ impl Restore<'_> {
     /// For a step that all topics take at once. It has waited only once for all, so no error ends the run.
     fn set_all_aside(&self, failures: Failures) {
         for (name, error) in failures {
-            self.backup
-                .remark(format!("Problem: {name} cannot be restored. {error}"));
+            self.backup.remark(
+                Level::Problem
+                    .of(format!("{name} cannot be restored."))
+                    .and(" ", error),
+            );
             self.unfinished.borrow_mut().insert(name);
         }
     }

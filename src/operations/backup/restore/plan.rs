@@ -13,6 +13,7 @@ use kavka_cluster_client::mirror_state::{RestoreEntry, RestorePhase};
 use kavka_concepts::copy_append::MARK_KEY;
 use kavka_copying::completeness::{Kind, Part, Stage};
 use kavka_copying::durability::{Durability, MIN_ISR, weaker_durability};
+use kavka_copying::outcomes::Outcome;
 use kavka_copying::positions::may_have_members;
 use kavka_copying::reading::may_be;
 use kavka_copying::selection::is_reserved;
@@ -112,7 +113,7 @@ impl Restore<'_> {
                 true if self.settings.skips_damaged => self.backup.say(format!(
                     "Warning: {error} The topic is skipped, but another checkpoint may have it."
                 )),
-                true => self.set_aside(self.new_name(name), CopyError::Stop(error.to_string()))?,
+                true => self.set_aside(self.new_name(name), CopyError::Stop(error.into()))?,
                 false => self.set_aside(self.new_name(name), error)?,
             }
         }
@@ -358,20 +359,19 @@ impl Restore<'_> {
                     target.entry = entry;
                 }
                 Some(entry) if entry.phase != RestorePhase::Done => {
-                    refuse!(
-                        "{name} is half restored from {} at {}. Finish that, or delete the topic.",
-                        entry.backup,
-                        iso(entry.at_ms)
-                    )
+                    refuse!(Outcome::HalfRestored {
+                        topic: name.clone(),
+                        backup: entry.backup,
+                        at_ms: entry.at_ms
+                    })
                 }
                 _ => existing.push(name.clone()),
             }
         }
         if !existing.is_empty() {
-            refuse!(
-                "A restore never writes into a topic that exists: {}. Use --rename OLD=NEW or --exclude-topics. If a client has created a deleted topic again, stop that client, and then delete the new topic.",
-                some_of(existing)
-            );
+            refuse!(Outcome::TopicsExist {
+                topics: some_of(existing)
+            });
         }
         Ok(())
     }

@@ -14,7 +14,8 @@ use crate::format::{Catalog, Checkpoint, Manifest, sha256};
 use kavka_cluster_client::mirror_state::{Change, RestorePhase, SetbackEntry, State};
 use kavka_copying::completeness::{Kind, OnLoss, Part};
 use kavka_copying::destination::may_pass;
-use kavka_copying::positions::{self, Group, Positions, TopicIds, about_own_offset, offset_in};
+use kavka_copying::outcomes::{Level, Outcome};
+use kavka_copying::positions::{self, Group, Positions, TopicIds, offset_in};
 use kavka_copying::sentences::some_of;
 use kavka_copying::{CopyError, CopyResult, SIDE_BY_SIDE};
 use kavka_shell::time::iso;
@@ -287,8 +288,8 @@ impl Restore<'_> {
         let mut delayed = Vec::new();
         for (group, error) in found.failed {
             let text = format!(
-                "The committed offsets of the group {} cannot be read: {error}",
-                group.id
+                "The committed offsets of {} cannot be read: {error}",
+                Outcome::GroupFails { id: group.id.clone() }
             );
             self.judgement.borrow_mut().add(Kind::Unseen, Part::Groups, text);
             wanted.remove(&group);
@@ -297,11 +298,15 @@ impl Restore<'_> {
         wanted.retain(|group, positions| {
             let ahead = positions.iter().find_map(|(name, (offset, _))| {
                 let own = offset_in(&found.positions, group, name)?;
-                (own > *offset && unfinished.contains(&*name.topic))
-                    .then(|| about_own_offset(group, name, own, *offset))
+                (own > *offset && unfinished.contains(&*name.topic)).then(|| Outcome::OwnOffset {
+                    group: group.clone(),
+                    name: name.clone(),
+                    own,
+                    wanted: *offset,
+                })
             });
             if let Some(text) = ahead {
-                self.backup.remark(format!("Warning: {text}"));
+                self.backup.remark(Level::Warning.of(text));
             }
             positions.retain(
                 |name, _| match found.positions.get(group).and_then(|it| it.get(name)) {

@@ -15,6 +15,7 @@ use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::{Change, PartitionEntry, RestoreEntry, RestorePhase, State};
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
 use kavka_copying::batches::Copies;
+use kavka_copying::outcomes::{Level, Message, Outcome};
 use kavka_copying::reading::{Place, answer_for};
 use kavka_copying::{At, CopyError, CopyResult, refuse};
 use kavka_protocol::ErrorCode;
@@ -178,7 +179,11 @@ impl Filling<'_> {
         let mut walk = Walk::new(backup, manifest, manifest.starts(), &is_read);
         while let Some(step) = walk.next().await? {
             if let Err(damage) = step.copies {
-                backup.say(format!("Warning: {damage} An earlier run may have skipped them."));
+                backup.say(
+                    Level::Warning
+                        .of(damage)
+                        .and(" ", "An earlier run may have skipped them."),
+                );
                 self.note_gaps(&step.spans);
             }
         }
@@ -213,7 +218,7 @@ impl Filling<'_> {
             .collect()
     }
 
-    async fn skip(&self, here: &Metadata, spans: &[Span], damage: String) -> CopyResult<Vec<Copies>> {
+    async fn skip(&self, here: &Metadata, spans: &[Span], damage: Message) -> CopyResult<Vec<Copies>> {
         if !self.restore.settings.skips_damaged {
             return Err(CopyError::Stop(damage));
         }
@@ -243,8 +248,9 @@ impl Filling<'_> {
         };
         self.restore.store.update(&remember).await?;
         self.note_gaps(spans);
-        self.restore.backup.say(format!(
-            "Warning: {damage} They are skipped, and transactions that were open there are aborted."
+        self.restore.backup.say(Level::Warning.of(damage).and(
+            " ",
+            "They are skipped, and transactions that were open there are aborted.",
         ));
         self.fillers(spans, &self.logs(here).await?)
     }
@@ -256,11 +262,9 @@ impl Filling<'_> {
             let open = &logs[gap.partition].open_transactions;
             match Copies::of_gap(gap.start..gap.end, -1, open, self.restore.backup.clock.now_ms()) {
                 Ok(copies) if copies.offsets.end == gap.end => Ok(copies),
-                _ => refuse!(
-                    "The skipped offsets of {} are too few to abort its open transactions. Restore an \
-                     earlier checkpoint.",
-                    self.target.partition(gap.partition)
-                ),
+                _ => refuse!(Outcome::TooFewToAbort {
+                    name: self.target.partition(gap.partition)
+                }),
             }
         });
         fillers.collect()

@@ -10,6 +10,7 @@ use crate::timeline::Timeline;
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::RestorePhase;
 use kavka_copying::completeness::{Kind, OnLoss, Part};
+use kavka_copying::outcomes::Outcome;
 use kavka_copying::reading::{cluster_id, may_be};
 use kavka_copying::sentences::some_of;
 use kavka_copying::{At, CopyError, CopyResult, refuse};
@@ -150,11 +151,10 @@ impl Restore<'_> {
             .filter(|it| it.checkpoint < taken.number || doubted.is_some());
         told.take(20).for_each(|it| self.backup.say(it.advice()));
         if let Some(Ending { topic, .. }) = doubted {
-            refuse!(
-                "The newest checkpoint, {}, lacks records that {topic} once had. Choose a checkpoint with \
-                 --at, or take this one with --accept-loss.",
-                iso(taken.at_ms)
-            );
+            refuse!(Outcome::NewestLacksRecords {
+                topic: topic.clone(),
+                at_ms: taken.at_ms
+            });
         }
         for ending in endings.iter().filter(|it| it.checkpoint == taken.number) {
             let text = format!(

@@ -338,7 +338,7 @@ impl SchemaPlan {
         self.refusals
             .borrow_mut()
             .entry(subject.to_owned())
-            .or_insert(why);
+            .or_insert(why.to_string());
         Ok(())
     }
 

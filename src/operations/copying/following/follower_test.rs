@@ -17,7 +17,7 @@ fn route(epoch: i32) -> Route<()> {
 }
 
 fn error() -> CopyError {
-    CopyError::Refused("It waits.".to_owned())
+    CopyError::Refused("It waits.".into())
 }
 
 fn copied_to(end: i64) -> Copied {

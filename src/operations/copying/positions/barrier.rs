@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::Positions;
+use crate::outcomes::{Message, Outcome};
 use kavka_cluster_client::mirror_state::{Phase, TopicEntry};
 use kavka_concepts::TopicPartition;
 use kavka_io::switches::{Rule, is_off};
@@ -62,22 +63,23 @@ pub struct Barrier {
 
 impl Holdup {
     /// Says what the positions wait for, unless that is mere lag.
-    pub fn cause(&self) -> Option<String> {
+    pub fn cause(&self) -> Option<Message> {
         let name = &self.name;
         let cause = match &self.wait {
             Wait::Lag => return None,
             Wait::OpenTransaction { first_offset } => {
-                return Some(format!(
-                    "They wait for the transaction that is open in {name} since offset {first_offset}."
-                ));
+                return Some(
+                    format!(
+                        "They wait for the transaction that is open in {name} since offset {first_offset}."
+                    )
+                    .into(),
+                );
             }
             Wait::Obstacle(obstacle) => obstacle.as_str(),
             Wait::Unmatched | Wait::Unreachable => "It is not being copied.",
         };
-        Some(format!(
-            "They wait for {name}, which may hold the output of any group. {cause} If you can do without \
-             that topic, name it in topics.exclude."
-        ))
+        let advice = format!("{cause} If you can do without that topic, name it in topics.exclude.");
+        Some(Message::from(Outcome::PositionsWait { name: name.clone() }).and(" ", advice))
     }
 }
 

@@ -18,6 +18,7 @@ mod reading;
 use std::collections::BTreeMap;
 
 use crate::CopyError;
+use crate::outcomes::Outcome;
 use crate::reading::about;
 pub use barrier::{Barrier, Holdup, LogEnd, Reached, Wait};
 pub use committing::{COMMIT_SECONDS, GROUPS_AT_ONCE};
@@ -44,7 +45,7 @@ pub type Failures = BTreeMap<Group, CopyError>;
 
 impl Group {
     pub fn error(&self, error: &ClusterError) -> ClusterError {
-        about(format_args!("the group {}", self.id), error)
+        about(Outcome::GroupFails { id: self.id.clone() }, error)
     }
 }
 
@@ -59,15 +60,4 @@ impl From<&ListedGroup> for Group {
 
 pub fn offset_in(positions: &Positions, group: &Group, name: &TopicPartition) -> Option<i64> {
     Some(positions.get(group)?.get(name)?.0)
-}
-
-/// Nothing shows whether a group has processed the records up to its own offset.
-pub fn about_own_offset(group: &Group, name: &TopicPartition, own: i64, wanted: i64) -> String {
-    format!(
-        "The group {} has its own offset {own} of {name}, in place of {wanted}. If that is from a trial \
-         read, or the group began without a committed offset, it skips the records in between. `kavka \
-         {}-groups --reset-offsets` moves it back.",
-        group.id,
-        if group.is_share_group { "share" } else { "consumer" }
-    )
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Group, GroupPositions, Positions, TopicIds};
 use crate::completeness::{Judgement, Kind, Part};
+use crate::outcomes::{Message, Outcome};
 use crate::reading::{old_beginnings, partitions_of};
 use crate::selection::Selection;
 use crate::sentences::naming;
@@ -109,21 +110,23 @@ pub async fn hidden_groups(cluster: &Cluster, selection: &Selection) -> ClusterR
     let mut judgement = Judgement::default();
     let text = match selection.named_groups() {
         _ if sees_all => None,
-        None => Some(
-            "Some groups may be hidden from this user, and their committed offsets are then not copied. Give it \
-             Describe on the source's cluster, or choose the groups by their exact names."
-                .to_owned(),
-        ),
+        None => Some(Outcome::GroupsMayBeHidden.into()),
         Some(names) => {
             let mut hidden = BTreeSet::new();
             for (id, offsets) in Box::pin(cluster.offsets_of_groups(&names)).await {
                 match offsets {
-                    Err(error) if error.code() == ErrorCode::GroupAuthorizationFailed => _ = hidden.insert(id),
+                    Err(error) if error.code() == ErrorCode::GroupAuthorizationFailed => {
+                        _ = hidden.insert(id)
+                    }
                     Err(error) if error.code().is_retriable() => return Err(error),
                     _ => {}
                 }
             }
-            naming("This user may not describe these groups, so their committed offsets are not copied", hidden)
+            naming(
+                "This user may not describe these groups, so their committed offsets are not copied",
+                hidden,
+            )
+            .map(Message::from)
         }
     };
     if let Some(text) = text {

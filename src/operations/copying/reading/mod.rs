@@ -29,6 +29,7 @@ use std::ops::Range;
 
 use uuid::Uuid;
 
+use crate::outcomes::{Level, Message};
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_cluster_client::{
     ByPartition, Cluster, ClusterError, ClusterResult, Metadata, Route, Topic, by_topic, check,
@@ -82,9 +83,11 @@ pub fn silence(name: &TopicPartition, offset: i64) -> ClusterError {
     ))
 }
 
-pub fn accepted_gap(name: &TopicPartition, offsets: Range<i64>) -> String {
+pub fn accepted_gap(name: &TopicPartition, offsets: Range<i64>) -> Message {
     let (first, last) = (offsets.start, offsets.end - 1);
-    format!("Warning: The offsets {first} to {last} of {name} are left out, as --accept-gaps allows.")
+    Level::Warning.of(format!(
+        "The offsets {first} to {last} of {name} are left out, as --accept-gaps allows."
+    ))
 }
 
 /// The id as the state holds it.

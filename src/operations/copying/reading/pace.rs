@@ -21,9 +21,7 @@ const GROWTH: u64 = 4;
 pub(crate) const PAUSE_SECONDS_MAX: u32 = 10;
 
 pub(crate) fn after_pause() -> CopyError {
-    CopyError::Refused(
-        "The copy has paused, so it checks that the source still has the same logs.".to_owned(),
-    )
+    CopyError::Refused("The copy has paused, so it checks that the source still has the same logs.".into())
 }
 
 pub(crate) struct Pace {

@@ -54,7 +54,7 @@ impl Search<'_> {
         let metadata = self.cluster.metadata(None).await.map_err(self.side)?;
         let why = if metadata.topic(SCHEMAS_TOPIC).is_ok() {
             match Box::pin(self.ask_group()).await {
-                Err(CopyError::Refused(why)) => why,
+                Err(CopyError::Refused(why)) => why.to_string(),
                 found => return found.map(Some),
             }
         } else {

@@ -35,10 +35,14 @@ fn registry_error(error: RegistryCallError, side: fn(ClusterError) -> CopyError)
             code: 500 | 50001, ..
         }
         | RegistryCallError::Foreign(400 | 500) => {
-            CopyError::Refused(at_side(ErrorCode::UnknownServerError, "").to_string())
+            CopyError::Refused(at_side(ErrorCode::UnknownServerError, "").to_string().into())
         }
         _ if error.is_outage() => at_side(ErrorCode::NetworkException, ""),
-        _ => CopyError::Refused(at_side(ErrorCode::InvalidRequest, "The schema registry says: ").to_string()),
+        _ => CopyError::Refused(
+            at_side(ErrorCode::InvalidRequest, "The schema registry says: ")
+                .to_string()
+                .into(),
+        ),
     }
 }
 

@@ -14,6 +14,7 @@ use kavka_copying::acls::order::{Uncreated, change_in_order};
 use kavka_copying::acls::rules::{self, Acls, allows};
 use kavka_copying::acls::{ACLS_AT_ONCE, resources_of};
 use kavka_copying::completeness::Judgement;
+use kavka_copying::outcomes::Level;
 use kavka_copying::positions::TopicIds;
 use kavka_copying::reading::trust::Trust;
 use kavka_copying::sentences::{naming, some_of};
@@ -115,7 +116,7 @@ impl Mirror {
             return error;
         }
         let names = some_of(waiting.into_keys());
-        CopyError::Refused(format!("The records of {names} wait for their ACLs. {error}"))
+        CopyError::Refused(format!("The records of {names} wait for their ACLs. {error}").into())
     }
 
     /// Returns the seconds until the next look.
@@ -172,7 +173,7 @@ impl Mirror {
             users_and_resources_of(lasting),
         ));
         for warning in warnings {
-            self.remark(format!("Warning: {warning}"));
+            self.remark(Level::Warning.of(warning));
         }
         let uncreated = self.carry_out(&plan).await?;
         Ok(Pass {

@@ -10,6 +10,7 @@ use kavka_copying::acls::rules::{self, Acls, GROUP, Reach, TOPIC, allows, denies
 use kavka_copying::acls::{guards, resources_of};
 use kavka_copying::completeness::{Judgement, Kind, Part};
 use kavka_copying::destination::may_pass;
+use kavka_copying::outcomes::Level;
 use kavka_copying::positions::TopicIds;
 use kavka_copying::sentences::{naming, some_of};
 use kavka_copying::{CopyError, CopyResult};
@@ -47,10 +48,10 @@ impl Mirror {
                 .filter(|acl| denies(acl, AclOperation::Write) && touches(acl, &sealed)),
         );
         if !closed.is_empty() {
-            self.say(format!(
-                "Warning: The ACLs that deny writing to {} now apply at the destination too.",
+            self.say(Level::Warning.of(format!(
+                "The ACLs that deny writing to {} now apply at the destination too.",
                 some_of(closed)
-            ));
+            )));
         }
         // The controller has taken all ACLs, so a broker that does not show one only lags.
         self.compare_acls(&source, topics, Kind::Lag, judgement).await
@@ -193,10 +194,10 @@ impl Mirror {
             if self.settings.acls != AclChoice::None
                 && precautions::has_authorizer(&self.destination).await == Ok(true)
             {
-                self.remark(
-                    "Warning: The destination has an authorizer, but the source has no ACLs to copy. Make \
+                self.remark(Level::Warning.of(
+                    "The destination has an authorizer, but the source has no ACLs to copy. Make \
                      sure that your applications have permissions at the destination before they move.",
-                );
+                ));
             }
             return Ok(());
         };

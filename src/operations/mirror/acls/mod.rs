@@ -60,7 +60,7 @@ impl From<AclError> for CopyError {
     fn from(error: AclError) -> Self {
         match error {
             AclError::Other(error) => error,
-            error => Self::Refused(error.to_string()),
+            error => Self::Refused(error.to_string().into()),
         }
     }
 }

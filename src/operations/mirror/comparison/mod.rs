@@ -19,6 +19,7 @@ use kavka_cluster_client::mirror_state::TopicEntry;
 use kavka_concepts::TopicPartition;
 use kavka_copying::completeness::{Judgement, Kind, Part};
 use kavka_copying::destination::Failures;
+use kavka_copying::outcomes::{Message, Outcome};
 use kavka_copying::reading::records::{Content, RecordWalk};
 use kavka_copying::reading::{Place, offsets};
 use kavka_copying::{At, CopyError, CopyResult};
@@ -116,16 +117,19 @@ impl Comparison {
     }
 
     /// Tells `judgement` of the differences that no cleaning explains, and returns them too.
-    pub fn judge(&self, name: &TopicPartition, judgement: &mut Judgement) -> Vec<String> {
-        let tallies = [
-            ("the source has other records or none at", &self.only_here),
-            ("the destination lacks", &self.missing),
-        ];
-        let faults = tallies.into_iter().filter(|(_, tally)| tally.count > 0);
-        let faults = Vec::from_iter(faults.map(|(what, tally)| format!("{name}: {what} {tally}.")));
-        faults
-            .iter()
-            .for_each(|it| judgement.add(Kind::Missing, Part::Records, it));
+    pub fn judge(&self, name: &TopicPartition, judgement: &mut Judgement) -> Vec<Message> {
+        let mut faults = Vec::<Message>::new();
+        if self.only_here.count > 0 {
+            let (name, offsets) = (name.clone(), self.only_here.to_string());
+            faults.push(Outcome::CopyDiffers { name, offsets }.into());
+        }
+        if self.missing.count > 0 {
+            let (name, offsets) = (name.clone(), self.missing.to_string());
+            faults.push(Outcome::CopyLacks { name, offsets }.into());
+        }
+        for fault in &faults {
+            judgement.add(Kind::Missing, Part::Records, fault.clone());
+        }
         faults
     }
 }

@@ -13,6 +13,7 @@ use kavka_cluster_client::mirror_state::{Change, Loss, State, TopicEntry};
 use kavka_copying::batches::Copies;
 use kavka_copying::following::{Attempt, Member, Route};
 use kavka_copying::matching::{LastCopied, Tail, end_of};
+use kavka_copying::outcomes::Outcome;
 use kavka_copying::reading::Place;
 use kavka_copying::{CopyResult, refuse, stop};
 use kavka_io::switches::{Rule, is_off};
@@ -130,13 +131,11 @@ impl<'a> Copier<'a> {
         let ends_before_reversal = topic.reversals > 0
             && entry.is_some_and(|it| it.epochs.iter().all(|start| start.offset >= answer.log_end));
         if ends_before_reversal && !answer.open_transactions.is_empty() {
-            stop!("{name} lacks the end of a transaction that it had here before the reversal.");
+            stop!(Outcome::MarkerLostSinceReversal { name: name.clone() });
         }
         // If the source has lost such a transaction, no marker comes, and all positions would wait for ever.
         if member.is_unproven && !answer.open_transactions.is_empty() {
-            stop!(
-                "The source has deleted all that was copied of {name}, and has had an election. Open transactions may have ended there without a marker."
-            );
+            stop!(Outcome::AllCopiedIsDeleted { name: name.clone() });
         }
         Ok(())
     }
@@ -159,10 +158,9 @@ fn pass_over_deleted<'a>(
         &answer.open_transactions
     };
     if open.len() as i64 > offset - answer.log_end {
-        stop!(
-            "The source has deleted offsets of {} before they were copied, and transactions may have ended there.",
-            route.name()
-        );
+        stop!(Outcome::MarkersMayBeDeleted {
+            name: route.name().clone()
+        });
     }
     match Copies::of_gap(answer.log_end..offset, route.source.epoch, open, now_ms) {
         Ok(copies) => Ok(Some(Load {

@@ -11,6 +11,7 @@ use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
 use kavka_copying::batches::Copies;
 use kavka_copying::following::{Attempt, Copied, Failures, Member, News, Opened, Route, Sink};
+use kavka_copying::outcomes::Outcome;
 use kavka_copying::reading::trust::Trust;
 use kavka_copying::reading::{Place, accepted_gap, answer_for};
 use kavka_copying::{At, CopyError, CopyResult, stop};
@@ -165,7 +166,7 @@ impl<'a> Sink for Copier<'a> {
                     let offset = append.expected_end;
                     let reason =
                         format!("The destination refuses the batches from offset {offset} of {error}");
-                    failures.push((attempt, CopyError::Stop(reason)));
+                    failures.push((attempt, CopyError::Stop(reason.into())));
                 }
                 Err(error) => failures.push((attempt, error)),
             }
@@ -178,7 +179,7 @@ impl<'a> Sink for Copier<'a> {
         let entry = topic_in(&self.mirror.state(), route).cloned();
         if let (CopyError::Stop(reason), Some(entry)) = (error, entry) {
             let phase = Phase::Stopped {
-                reason,
+                reason: reason.to_string(),
                 is_source_gone: false,
             };
             let stopped = TopicEntry {
@@ -206,11 +207,11 @@ impl<'a> Copier<'a> {
         let (state, now_ms) = (self.mirror.state(), self.mirror.clock.now_ms());
         let entry = state.partitions.get(&member.log.key);
         if !entry.is_some_and(|entry| history::is_gap_harmless(entry, offset, now_ms, retention_ms)) {
-            stop!(
-                "The source has compacted {name} from offset {offset} on, and may have dropped a tombstone or a marker \
-                 that the copy needs. The mirror was behind for half of delete.retention.ms={retention_ms}, or the \
-                 leader changed during the first copy."
-            );
+            stop!(Outcome::CompactedBeforeCopy {
+                name: name.clone(),
+                offset,
+                retention_ms
+            });
         }
         Ok(())
     }
@@ -257,7 +258,7 @@ fn about_batch(name: &TopicPartition, offset: i64, error: &RecordError) -> CopyE
         // Another replica may have it whole, or the network may be at fault.
         RecordError::InvalidCrc { .. }
         | RecordError::InvalidMagic { .. }
-        | RecordError::SizeTooSmall { .. } => CopyError::Refused(text),
-        _ => CopyError::Stop(text),
+        | RecordError::SizeTooSmall { .. } => CopyError::Refused(text.into()),
+        _ => CopyError::Stop(text.into()),
     }
 }

@@ -43,6 +43,7 @@ use kavka_copying::completeness::{Judgement, OnLoss, Part};
 use kavka_copying::configs::Retention;
 use kavka_copying::following::Following;
 use kavka_copying::jobs::Jobs;
+use kavka_copying::outcomes::Level;
 use kavka_copying::positions::TopicIds;
 use kavka_copying::reading::Place;
 use kavka_copying::reading::trust::Trust;
@@ -142,9 +143,9 @@ impl Mirror {
             };
             self.store.update(&report).await?;
             if let Err(error) = self.switch_all_retention_off().await {
-                self.remark(format!(
-                    "Warning: The retention of the copies may still be on. {error}"
-                ));
+                self.remark(
+                    Level::Warning.of(format!("The retention of the copies may still be on. {error}")),
+                );
             }
             sleep(self.seconds(10)).await;
         }

@@ -16,6 +16,7 @@ use kavka_cluster_client::{Metadata, Topic};
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
 use kavka_copying::configs::{Values, describe, is_marked, is_refusal};
 use kavka_copying::durability::{Durability, MIN_ISR};
+use kavka_copying::outcomes::Level;
 use kavka_copying::reading::id_of;
 use kavka_copying::sentences::some_of;
 use kavka_copying::{At, CopyResult, SIDE_BY_SIDE, refuse};
@@ -90,7 +91,7 @@ impl Copier<'_> {
             some_of(begun.iter().map(|it| it.to_string()))
         ));
         for text in Box::pin(mirror.weaker_copies(&begun, [source, copy])).await? {
-            mirror.remark(format!("Warning: {text}"));
+            mirror.remark(Level::Warning.of(text));
         }
         Ok(())
     }

@@ -14,6 +14,7 @@ use kavka_cluster_client::{Metadata, Topic};
 use kavka_concepts::TopicPartition;
 use kavka_copying::completeness::{Judgement, Part};
 use kavka_copying::configs::TOPICS_AT_ONCE;
+use kavka_copying::outcomes::Outcome;
 use kavka_copying::reading::vanished::Vanished;
 use kavka_copying::reading::{Offsets, about, answer_for, id_of, may_be, partitions_of, some_offsets};
 use kavka_copying::upstream::read_upstream;
@@ -472,11 +473,11 @@ fn no_longer_chosen() -> Phase {
 
 fn source_gone(is_made_anew: bool) -> Phase {
     let reason = match is_made_anew {
-        true => "The topic was deleted and recreated at the source.",
-        false => "The topic was deleted at the source, or the mirror may no longer see it.",
+        true => "The topic was deleted and recreated at the source.".to_owned(),
+        false => Outcome::DeletedOrHidden.to_string(),
     };
     Phase::Stopped {
-        reason: reason.to_owned(),
+        reason,
         is_source_gone: true,
     }
 }

@@ -18,6 +18,7 @@ use kavka_copying::completeness::{Cure, Judgement, Part};
 use kavka_copying::configs::{TOPICS_AT_ONCE, TopicConfigs, describe};
 use kavka_copying::matching::{LastCopied, Tail, end_of, match_tails};
 use kavka_copying::opening::takes_no_copies;
+use kavka_copying::outcomes::Outcome;
 use kavka_copying::positions::TopicIds;
 use kavka_copying::reading::{Place, about, offsets, partitions_of};
 use kavka_copying::retention::remembered;
@@ -76,10 +77,7 @@ impl Mirror {
             };
             if log.log_end != standstill.ends.get(name).copied().unwrap_or(0) || log.decided_end < log.log_end
             {
-                refuse!(
-                    "The copy of {name} does not end where the source does, or has a transaction open, which \
-                     --force would abort."
-                );
+                refuse!(Outcome::EndsDiffer { name: name.clone() });
             }
             if log.log_end > 0 {
                 let (source, copy) = places(entry, name, source, copy)?;

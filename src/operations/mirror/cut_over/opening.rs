@@ -37,7 +37,7 @@ impl Mirror {
                 .is_none_or(|it| it.id.as_ref() != Some(id))
             {
                 let text = format!("The copy of {name} was deleted at the destination.");
-                failures.insert(name.clone(), CopyError::Refused(text));
+                failures.insert(name.clone(), CopyError::Refused(text.into()));
             }
         }
         names.retain(|name| !failures.contains_key(&*name.topic));
@@ -66,7 +66,7 @@ impl Mirror {
             ))
         });
         self.destination
-            .unmark(&wanted.collect(), &|line| self.remark(line))
+            .unmark(&wanted.collect(), &self.print_remark)
             .await
     }
 

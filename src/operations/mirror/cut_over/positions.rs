@@ -13,9 +13,8 @@ use kavka_cluster_client::ByPartition;
 use kavka_cluster_client::mirror_state::{Change, Phase, Position, State};
 use kavka_concepts::TopicPartition;
 use kavka_copying::completeness::{Judgement, Kind, OnLoss, Part};
-use kavka_copying::positions::{
-    Failures, Group, GroupPositions, Positions, TopicIds, about_own_offset, offset_in,
-};
+use kavka_copying::outcomes::{self, Level};
+use kavka_copying::positions::{Failures, Group, GroupPositions, Positions, TopicIds, offset_in};
 use kavka_copying::reading::{id_of, spans};
 use kavka_copying::sentences::some_of;
 use kavka_copying::{At, CopyError, CopyResult, SIDE_BY_SIDE, refuse};
@@ -222,11 +221,15 @@ impl Mirror {
                 // The promotion that owes these positions may have been unable to read the group.
                 let own = positions.keys().find_map(|name| {
                     let (found, (owed, _)) = (started.offset(name)?, stored(name)?.owed.as_ref()?);
-                    (started.is_foreign(name) && found > *owed)
-                        .then(|| about_own_offset(group, name, found, *owed))
+                    (started.is_foreign(name) && found > *owed).then(|| outcomes::Outcome::OwnOffset {
+                        group: group.clone(),
+                        name: name.clone(),
+                        own: found,
+                        wanted: *owed,
+                    })
                 });
                 own.into_iter()
-                    .for_each(|text| self.remark(format!("Warning: {text}")));
+                    .for_each(|text| self.remark(Level::Warning.of(text)));
                 positions.retain(|name, _| started.offset(name).is_none_or(|it| Some(it) < start(name)));
             }
             !positions.is_empty()
@@ -278,13 +281,13 @@ impl Mirror {
             false => positions::floors(last, |_| Some(0)),
         };
         if wanted != *last {
-            self.remark(format!(
-                "Warning: The copy of {} is missing or had not caught up, so it may lack the output of any \
+            self.remark(Level::Warning.of(format!(
+                "The copy of {} is missing or had not caught up, so it may lack the output of any \
                  group. The groups therefore begin at the log's start, and process records again. To give \
                  them their last committed offsets instead, name it in topics.exclude, and run this command \
                  again before they start.",
                 some_of(uncovered)
-            ));
+            )));
         }
         Box::pin(self.set_positions(topics, &wanted, last, bounds)).await
     }
@@ -311,7 +314,12 @@ impl Mirror {
             };
             self.tell_of_kept(group, &last[group], &settlement);
             if let Some((name, found)) = settlement.kept.first() {
-                let text = about_own_offset(group, name, *found, wanted[name].0);
+                let text = outcomes::Outcome::OwnOffset {
+                    group: group.clone(),
+                    name: name.clone(),
+                    own: *found,
+                    wanted: wanted[name].0,
+                };
                 judgement.add(here.kind_of_own_offset(), Part::Groups, text);
             }
             if !settlement.commits.is_empty() {

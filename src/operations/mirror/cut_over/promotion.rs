@@ -23,6 +23,7 @@ use kavka_copying::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFat
 use kavka_copying::destination::{Failures, first_of};
 use kavka_copying::matching::end_of;
 use kavka_copying::opening::{or_note, takes_no_copies};
+use kavka_copying::outcomes::{Level, Message, Outcome};
 use kavka_copying::positions::{COMMIT_SECONDS, TopicIds};
 use kavka_copying::reading::{answer_for, id_of, partitions_of, spans};
 use kavka_copying::retention::remembered;
@@ -110,9 +111,9 @@ impl Mirror {
             unfinished
                 .keys()
                 .for_each(|name| self.warn_of_withheld_retention(name));
-            failures.extend(self.open(unfinished).await.or_else(|error| {
-                refuse!("{error}\nThe promotion is not finished. Run this command again.")
-            })?);
+            failures.extend(self.open(unfinished).await.or_else(
+                |error| refuse!(error => "{error}\nThe promotion is not finished. Run this command again."),
+            )?);
             let promoted = with(|phase| matches!(phase, Phase::Promoted { .. }));
             failures.extend(Box::pin(self.keep_open(&promoted)).await?);
             let owed = Box::pin(self.finish_positions(&opened, promotion)).await;
@@ -146,7 +147,7 @@ impl Mirror {
         for (name, reason) in self.reported_left_out() {
             if promotion.topics.matches(&name) && !chosen.contains_key(&name) {
                 judgement.topic(&name, &TopicFate::LeftOut(reason.clone()), Stage::Final);
-                absent.insert(name, CopyError::Refused(reason));
+                absent.insert(name, CopyError::Refused(reason.into()));
             }
         }
         // Until the copy of a topic has begun, or begun again, the state has at most a claim on it.
@@ -191,7 +192,7 @@ impl Mirror {
             }
             judgement.conclude(OnLoss::Accept, &self.print_remark)?;
         } else if let Some((name, error)) = absent.first_key_value() {
-            refuse!("{name} has no copy. {error}\nNothing was promoted.");
+            refuse!(error => "{name} has no copy. {error}\nNothing was promoted.");
         }
         Ok(absent)
     }
@@ -203,7 +204,7 @@ impl Mirror {
     ) -> CopyResult {
         promoted
             .keys()
-            .for_each(|name| self.say(format!("{name} is promoted.")));
+            .for_each(|name| self.say(Outcome::Promoted { topic: name.clone() }));
         if !promoted.is_empty() {
             self.say(format!(
                 "{} can be written to. Restart the applications with the destination's address.",
@@ -223,7 +224,11 @@ impl Mirror {
             ));
         }
         for (name, error) in failures {
-            self.remark(format!("Problem: {name} could not be promoted. {error}"));
+            self.remark(
+                Level::Problem
+                    .of(format!("{name} could not be promoted."))
+                    .and(" ", error.clone()),
+            );
         }
         if !failures.is_empty() {
             refuse!(
@@ -247,11 +252,11 @@ impl Mirror {
         let is_taken =
             |name: &str, phase: &Phase| topics.contains_key(name) || matches!(phase, Phase::Opening { .. });
         self.check_no_latecomer(is_taken, &promotion.topics, &survey.copy)
-            .or_else(|error| refuse!("{error}\nNothing was promoted."))?;
+            .or_else(|error| refuse!(error => "{error}\nNothing was promoted."))?;
         let mut judgement = Box::pin(self.judge(&survey, &promotion.topics)).await?;
         judgement.merge(self.judge_uncopied_groups(topics).await?);
         self.fail_at_loss(&judgement)
-            .or_else(|error| refuse!("{error}\nNothing was promoted."))?;
+            .or_else(|error| refuse!(error => "{error}\nNothing was promoted."))?;
         let seal = async {
             self.store
                 .update(&|state| advance(state, topics, &Phase::Sealing, is_copying))
@@ -270,8 +275,8 @@ impl Mirror {
             return Ok(judgement);
         };
         match self.store.update(&give_back).await {
-            Ok(()) => refuse!("{error}\nNothing was promoted, and copying continues."),
-            Err(_) => refuse!("{error}\nThe promotion is not finished. Run this command again."),
+            Ok(()) => refuse!(error => "{error}\nNothing was promoted, and copying continues."),
+            Err(_) => refuse!(error => "{error}\nThe promotion is not finished. Run this command again."),
         }
     }
 
@@ -329,8 +334,9 @@ impl Mirror {
                 .conclude(OnLoss::Accept, &self.print_remark)?;
             self.record_ends(topics, &logs).await.map(|()| failures)
         };
-        seal.await
-            .or_else(|error| refuse!("{error}\nThe promotion is not finished. Run this command again."))
+        seal.await.or_else(
+            |error| refuse!(error => "{error}\nThe promotion is not finished. Run this command again."),
+        )
     }
 
     fn tell_of_lag(&self, topics: &TopicIds) {
@@ -375,7 +381,7 @@ impl Mirror {
                     let text = format!(
                         "The copy of {name} was deleted at the destination. Leave it out of --topics."
                     );
-                    absent.insert(name.clone(), CopyError::Refused(text));
+                    absent.insert(name.clone(), CopyError::Refused(text.into()));
                 }
             }
         }
@@ -454,29 +460,31 @@ impl Mirror {
             Ok((judgement, groups, survey.copy))
         };
         let (judgement, groups, copy) = self.destination.persist(judge).await.or_else(|error| {
-            refuse!("The topics are promoted, but the source could not be checked for late records. {error}")
+            refuse!(error => "The topics are promoted, but the source could not be checked for late records. {error}")
         })?;
         let what = match judgement.clone().only(|kind| kind != Kind::Unseen).is_complete() {
-            true => "could not be checked for late records",
-            false => "has records that were NOT copied. If they are new, find their producer",
+            true => Message::from(
+                "The topics are promoted, but the source could not be checked for late records.",
+            ),
+            false => Outcome::LateRecords.into(),
         };
         let verdict = judgement
             .without(named)
             .conclude(self.settings.on_loss, &self.print_remark);
-        verdict.or_else(|error| refuse!("The topics are promoted, but the source {what}. {error}"))?;
+        verdict.or_else(|error| refuse!(what.and(" ", error)))?;
         groups
             .conclude(self.settings.on_loss, &self.print_remark)
             .or_else(|error| {
-                refuse!("The topics are promoted, but groups may lack their committed offsets. {error}")
+                refuse!(error => "The topics are promoted, but groups may lack their committed offsets. {error}")
             })?;
         self.check_no_latecomer(|_, _| false, patterns, &copy)
-            .or_else(|error| refuse!("{error}\nThe other topics are promoted."))
+            .or_else(|error| refuse!(error => "{error}\nThe other topics are promoted."))
     }
 }
 
 fn both(first: CopyResult, second: CopyResult) -> CopyResult {
     match (first, second) {
-        (Err(first), Err(second)) => refuse!("{first}\n{second}"),
+        (Err(first), Err(second)) => refuse!(Message::from(first).and("\n", second)),
         (first, second) => first.and(second),
     }
 }

@@ -84,14 +84,14 @@ impl Mirror {
             };
             match obstacle {
                 Some(error @ CopyError::Source(_)) if began.elapsed() >= patience => {
-                    refuse!(
+                    refuse!(error =>
                         "{error}\nNothing was promoted. If the source is lost, --force promotes what was copied."
                     )
                 }
-                Some(error) if began.elapsed() >= patience => refuse!("{error}\nNothing was promoted."),
-                Some(error) if told.len() < 20 && told.insert(error.to_string()) => {
-                    self.say(error.to_string())
+                Some(error) if began.elapsed() >= patience => {
+                    refuse!(error => "{error}\nNothing was promoted.")
                 }
+                Some(error) if told.len() < 20 && told.insert(error.to_string()) => self.say(error),
                 _ => {}
             }
             // A look at a far source takes seconds, so none may begin just before the rest is long enough.

@@ -20,6 +20,7 @@ use kavka_concepts::copy_append::{CopyAnswer, MARK, MARK_KEY};
 use kavka_copying::configs::{COPIED_KEYS, Retention, Values};
 use kavka_copying::destination::{Unset, first_of};
 use kavka_copying::matching::{LastCopied, Tail, end_of, match_tails};
+use kavka_copying::outcomes::Outcome;
 use kavka_copying::reading::{Place, answer_for, id_of, offsets, partitions_of, some_offsets};
 use kavka_copying::retention::unmask;
 use kavka_copying::{At, CopyError, CopyResult, SIDE_BY_SIDE, configs, refuse, stop};
@@ -118,9 +119,11 @@ impl Sides<'_> {
     fn check_end(&self, name: &TopicPartition, end: i64) -> CopyResult {
         match self.recorded_end(name).offset {
             recorded if recorded == end => Ok(()),
-            recorded => stop!(
-                "{name} ends at offset {end} here, but the other cluster was promoted at offset {recorded}."
-            ),
+            recorded => stop!(Outcome::EndsElsewhere {
+                name: name.clone(),
+                end,
+                recorded
+            }),
         }
     }
 }
@@ -170,7 +173,7 @@ impl Mirror {
         let (mut changes, mut unmarked) = (self.adopt_positions(&claims, upstream).await?, BTreeMap::new());
         let matches = stream::iter(claims.keys()).map(async |topic| {
             if in_use.contains(topic) {
-                stop!("{topic} has taken records here since the other cluster was promoted.");
+                stop!(Outcome::WrittenSincePromotion { topic: topic.clone() });
             }
             self.match_marked(topic, &sides, &logs, Retention::of(&configs[topic]))
                 .await
@@ -182,7 +185,8 @@ impl Mirror {
                     changes.extend(entries);
                     Phase::Copying
                 }
-                Err(CopyError::Stop(mut reason)) => {
+                Err(CopyError::Stop(reason)) => {
+                    let mut reason = reason.to_string();
                     // The mark would keep the coordinator from ending such a transaction.
                     let is_open = |name: &TopicPartition| {
                         answer_for(&logs, name).is_ok_and(|it| !it.open_transactions.is_empty())
@@ -313,11 +317,11 @@ impl Mirror {
             let (log, end) = (answer_for(logs, name).at_destination()?, sides.recorded_end(name));
             sides.check_end(name, log.log_end)?;
             if !log.open_transactions.is_empty() {
-                stop!("A transaction is open in {name} here, which the other cluster has aborted.");
+                stop!(Outcome::AbortedByOtherCluster { name: name.clone() });
             }
             if end.offset > 0 {
                 if answer_for(&source_ends, name).at_source()? < end.offset {
-                    stop!("The other cluster has lost records of {name} that were copied from here.");
+                    stop!(Outcome::OtherClusterLost { name: name.clone() });
                 }
                 // The roles are those from before the promotion.
                 tails.push(Tail {
@@ -357,7 +361,7 @@ impl Mirror {
         for (name, verdict) in match_tails(&self.destination, &tails).await {
             match verdict {
                 Err(CopyError::Stop(_)) => {
-                    stop!("{name} has other records here than those that were copied from it.")
+                    stop!(Outcome::OtherRecordsHere { name })
                 }
                 Err(CopyError::Source(error)) => return Err(error).at_destination(),
                 Err(CopyError::Destination(error)) => return Err(error).at_source(),

@@ -9,9 +9,8 @@ use crate::Mirror;
 use crate::survey::is_taken_back;
 use kavka_cluster_client::mirror_state::{Phase, State};
 use kavka_copying::completeness::{Judgement, Kind, Part};
-use kavka_copying::positions::{
-    Group, Positions, PositionsRead, TopicIds, about_own_offset, hidden_groups, offset_in, read,
-};
+use kavka_copying::outcomes::Outcome;
+use kavka_copying::positions::{Group, Positions, PositionsRead, TopicIds, hidden_groups, offset_in, read};
 use kavka_copying::reading::{answer_for, some_offsets};
 use kavka_copying::selection::Patterns;
 use kavka_copying::{At, CopyResult};
@@ -80,7 +79,12 @@ impl Mirror {
                 let own = here
                     .offset(name)
                     .filter(|own| *own > offset && here.is_foreign(name))?;
-                Some(about_own_offset(group, name, own, offset))
+                Some(Outcome::OwnOffset {
+                    group: group.clone(),
+                    name: name.clone(),
+                    own,
+                    wanted: offset,
+                })
             });
             if let Some(text) = ahead {
                 risks.add(here.kind_of_own_offset(), Part::Groups, text);

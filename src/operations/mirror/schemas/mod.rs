@@ -184,7 +184,9 @@ async fn visit(
                         ..Visit::default()
                     }
                 }
-                Err(CopyError::Refused(why)) => (visit.fingerprint, visit.failure) = (None, Some(why)),
+                Err(CopyError::Refused(why)) => {
+                    (visit.fingerprint, visit.failure) = (None, Some(why.to_string()))
+                }
                 Err(error) => return Err(error),
             }
             visit.pass = pass;

@@ -21,6 +21,7 @@ use super::{FORTH, strike_for};
 use crate::isolation::{Isolated, note, now_ms};
 use kavka_cluster_client::mirror_state::{Phase, State};
 use kavka_concepts::ConfigResource;
+use kavka_copying::outcomes::Outcome;
 use kavka_protocol::messages::MetadataRequest;
 use kavka_protocol::{ApiKey, ErrorCode};
 use kavka_record::BatchBuilder;
@@ -541,9 +542,13 @@ fn claim_on_a_hidden_topic_is_named_as_what_the_positions_wait_for() {
     let simulation = Isolated::new(|_| {
         let (mut sites, _) = begin(0, vec![Fault::Denial]);
         let topic = interrupt_creation(&mut sites, |sites, topic| sites.hide(FORTH, topic.name));
+        let wait = Outcome::PositionsWait {
+            name: topic.partition(0),
+        }
+        .to_string();
         sites.run_until("the wait is reported", |sites| {
             let mut failures = sites.state().reports.values().flat_map(|it| it.failures.values());
-            failures.any(|it| it.contains(&format!("They wait for {}", topic.name)))
+            failures.any(|it| it.contains(&wait))
         });
         sites.heal();
         sites.await_safe_positions(55);
@@ -583,8 +588,8 @@ fn forced_promotion_names_a_topic_that_is_only_claimed() {
         let topic = interrupt_creation(&mut sites, |_, _| {});
         sites.faults.no_start_until_ms = i64::MAX;
         let is_forced = true;
-        let output = format!("{:?}", sites.attempt_promotion(FORTH, ".*", is_forced));
-        assert!(output.contains(topic.name), "{output}");
+        let output = sites.attempt_promotion(FORTH, ".*", is_forced);
+        assert!(output.names(topic.name), "{output:?}");
     });
     run_seeds(1, |seed| simulation.expect_success(seed));
 }
@@ -602,11 +607,8 @@ fn topic_of_a_drill_that_is_deleted_during_a_promotion_is_not_called_promoted() 
             delete(&mut admin, topic).await
         });
         let output = sites.attempt_promotion(FORTH, ".*", is_forced);
-        assert!(output.says(&format!("{} is promoted.", INPUT.name)), "{output:?}");
-        assert!(
-            !output.says(&format!("{} is promoted.", topic.name)),
-            "{output:?}"
-        );
+        assert!(output.calls_promoted(INPUT.name), "{output:?}");
+        assert!(!output.calls_promoted(topic.name), "{output:?}");
     });
     run_seeds(1, |seed| simulation.expect_success(seed));
 }

@@ -10,10 +10,12 @@ use super::applications::{OUTPUT, TRIMMED, create};
 use super::churn::begin_on;
 use super::faults::Fault;
 use super::operator::all_topics;
+use super::output::Output;
 use super::rights::{admits_leaver, revoke_leaver};
-use super::sites::{Output, Sites, seconds_in_ms, two_brokers};
+use super::sites::{Sites, seconds_in_ms, two_brokers};
 use crate::isolation::Isolated;
 use kavka_concepts::ConfigResource;
+use kavka_copying::outcomes::Outcome;
 use kavka_io::sim_network::HostId;
 use kavka_test_support::seeds::run_seeds;
 
@@ -130,7 +132,10 @@ fn recopy_keeps_the_last_copy_of_a_topic_that_only_a_cut_off_broker_shows() {
         let output = sites.command(FORTH, "recopy", async move |mirror| {
             mirror.recopy(&all_topics(), executes).await
         });
-        assert!(output.ends_with_error("this may be the only copy"), "{output:?}");
+        assert!(
+            output.ends_with(|it| matches!(it, Outcome::OnlyCopy { .. })),
+            "{output:?}"
+        );
     });
     run_seeds(2, |seed| simulation.expect_success(seed));
 }
@@ -146,7 +151,7 @@ fn verify_and_promote_find_the_topic_that_a_cut_off_broker_lacks() {
             sites.attempt_promotion(FORTH, ".*", is_forced),
             verify(&mut sites),
         ] {
-            assert!(!output.is_success() && output.says(topic.name), "{output:?}");
+            assert!(!output.is_success() && output.names(topic.name), "{output:?}");
         }
     });
     run_seeds(2, |seed| simulation.expect_success(seed));
@@ -182,7 +187,7 @@ fn verify_distrusts_a_broker_that_was_cut_off_before_the_other_one_returned() {
             .await
         });
         let output = verify(&mut sites);
-        assert!(!output.is_success() && output.says("newcomer"), "{output:?}");
+        assert!(!output.is_success() && output.names("newcomer"), "{output:?}");
     });
     run_seeds(2, |seed| simulation.expect_success(seed));
 }

@@ -14,12 +14,14 @@ use super::super::workloads::transactions::INPUT;
 use super::super::world::World;
 use super::applications::OUTPUT;
 use super::ledger::{Entry, Kind, Ledger, News};
+use super::output::reason_in;
 use super::rights::denied_in;
 use super::sites::{Link, SiteId};
 use crate::isolation::{note, now_ms};
 use kavka_cluster_client::mirror_state::{Phase, STATE_TOPIC, State};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::ids::uuid_text;
+use kavka_copying::outcomes::Outcome;
 use kavka_io::sim_network::HostId;
 use kavka_log::UnifiedLog;
 
@@ -295,32 +297,40 @@ impl Judge {
                 .map(|(_, it)| it)
         };
         let has_lost = |id| ledgers(id).any(|it| it.lost_ms.is_some());
-        let says = |words| reason.contains(words);
         if source_id.is_none_or(|id| source.metadata().topics.by_id(id).is_none()) {
-            true
-        } else if says("may no longer see") {
-            self.was_denied(link.from, topic, now_ms())
-        } else if says("has lost") {
-            has_lost(source_id)
-        } else if says("has compacted") {
-            topic == COMPACTED.name
-                && (self.has_rate_limit
-                    || self.has_first_copy_from_two_leaders(link)
-                    || (says("delete.retention.ms=800,") && self.has_first_copy_worked_for(link, 400))
-                    || now_ms() < self.disturbed_until_ms + AFTERMATH_MS)
-        } else if says("has deleted all that was copied") {
-            let copies = ledgers(self.sites[link.to].topic_ids.get(topic).copied());
-            copies.zip(ledgers(source_id)).any(|(copy, source)| {
-                copy.newest()
-                    .next()
-                    .is_some_and(|last| source.starts.contains(&(last.offset() + 1)))
-            })
-        } else if says("has deleted offsets") {
-            ledgers(source_id).any(|it| it.deleted_below > 0)
-        } else {
-            // Only the reasons of a reversal speak of "here".
-            let own_id = self.sites[link.to].topic_ids.get(topic).copied();
-            says(" here") && (self.has_left_records || has_lost(own_id) || has_lost(source_id))
+            return true;
+        }
+        let own_id = self.sites[link.to].topic_ids.get(topic).copied();
+        match reason_in(reason, topic) {
+            Some(Outcome::DeletedOrHidden) => self.was_denied(link.from, topic, now_ms()),
+            Some(
+                Outcome::SourceLostOffsets { .. }
+                | Outcome::SourceLacksRecord { .. }
+                | Outcome::OtherClusterLost { .. },
+            ) => has_lost(source_id),
+            Some(Outcome::CompactedBeforeCopy { retention_ms, .. }) => {
+                topic == COMPACTED.name
+                    && (self.has_rate_limit
+                        || self.has_first_copy_from_two_leaders(link)
+                        || (retention_ms == 800 && self.has_first_copy_worked_for(link, 400))
+                        || now_ms() < self.disturbed_until_ms + AFTERMATH_MS)
+            }
+            Some(Outcome::AllCopiedIsDeleted { .. }) => {
+                ledgers(own_id).zip(ledgers(source_id)).any(|(copy, source)| {
+                    copy.newest()
+                        .next()
+                        .is_some_and(|last| source.starts.contains(&(last.offset() + 1)))
+                })
+            }
+            Some(Outcome::MarkersMayBeDeleted { .. }) => ledgers(source_id).any(|it| it.deleted_below > 0),
+            Some(
+                Outcome::MarkerLostSinceReversal { .. }
+                | Outcome::EndsElsewhere { .. }
+                | Outcome::WrittenSincePromotion { .. }
+                | Outcome::AbortedByOtherCluster { .. }
+                | Outcome::OtherRecordsHere { .. },
+            ) => self.has_left_records || has_lost(own_id) || has_lost(source_id),
+            _ => false,
         }
     }
 

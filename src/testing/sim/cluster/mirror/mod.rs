@@ -9,12 +9,14 @@
 //! rights         denies the mirror a topic or a group
 //! silence        lets a source answer without records
 //! rollback       puts a source's disks back, so that its leader epochs repeat
+//! output         what a program has told
 //! ledger         every record that a partition has ever had
 //! judge          judges each record, position and stop when it is written
 //! verdicts       judges a copy when the faults are over
 //! successes      judges whether a success of `verify` or `promote` was true
 //! churn          runs of their own, in which the source creates and deletes topics
 //! cut_off        runs of their own, in which a source broker is cut off from its cluster
+//! sequences      all short sequences of promotions, and the offsets of a group after each
 //! backup/        runs of their own, with `kavka backup` and `kavka restore` in the place of the mirror
 //! ```
 //!
@@ -30,9 +32,11 @@ mod faults;
 mod judge;
 mod ledger;
 mod operator;
+mod output;
 mod rehearsals;
 mod rights;
 mod rollback;
+mod sequences;
 mod silence;
 mod sites;
 mod successes;

@@ -3,8 +3,9 @@
 use super::super::setup::pick;
 use super::super::workloads::producers::COMPACTED;
 use super::applications::{TOPICS, TRIMMED};
+use super::output::{Output, outcomes};
 use super::rehearsals::EARLY;
-use super::sites::{Link, Output, PATIENCE_MS, SECOND, SiteId, Sites, add_client_settings};
+use super::sites::{Link, PATIENCE_MS, SECOND, SiteId, Sites, add_client_settings};
 use super::successes::Inventory;
 use crate::isolation::{note, now_ms};
 use kavka_cluster_client::Properties;
@@ -12,6 +13,7 @@ use kavka_cluster_client::admin::transactions::AbortMarker;
 use kavka_cluster_client::mirror_state::Phase;
 use kavka_cluster_client::{ClientSettings, Cluster};
 use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
+use kavka_copying::outcomes::Outcome;
 use kavka_copying::selection::Patterns;
 use kavka_mirror::Promotion;
 
@@ -21,7 +23,8 @@ pub fn all_topics() -> Patterns {
 
 /// The group that has moved early has no members, so the mirror must take it for a trial read.
 fn fails_for_moved_group(output: &Output) -> bool {
-    output.ends_with_error("--accept-loss") && output.says(&format!("{EARLY} has its own offset"))
+    output.asks_to_accept_loss()
+        && output.tells(|it| matches!(it, Outcome::OwnOffset { group, .. } if group.id == EARLY))
 }
 
 impl Sites {
@@ -68,9 +71,9 @@ impl Sites {
             });
             // A topic that was merely hidden goes on by itself, before the command or during it.
             let was_needless =
-                output.ends_with_error("None of these topics is stopped") && !self.has_stopped_topic(link);
+                output.ends_with(|it| *it == Outcome::NothingToRecopy) && !self.has_stopped_topic(link);
             let has_resumed = hidden.iter().any(|name| {
-                output.ends_with_error(&format!("Another process has changed {name} "))
+                output.ends_with(|it| matches!(it, Outcome::ChangedMeanwhile { topic } if topic == name))
                     && !self.judge.is_stopped(link.to, name)
             });
             assert!(
@@ -112,7 +115,10 @@ impl Sites {
         };
         assert!(is_right, "verify disagrees: {output:?}");
         for name in self.partitions(link.to) {
-            let is_right = match output.lines.contains(&format!("{name}: the ")) {
+            let differs = outcomes(&output.lines).any(|it| {
+matches!(it, Outcome::CopyDiffers { name: of, .. } | Outcome::CopyLacks { name: of, .. } if *of == name)
+});
+            let is_right = match differs {
                 true => is_short || self.judge.is_stopped(link.to, &name.topic),
                 false => !self.shows_other_history(link, &name),
             };
@@ -142,8 +148,8 @@ impl Sites {
     fn needs_force(&self, link: Link, output: &Output) -> bool {
         let has_lost = |name| self.judge.ledger(link.from, name).lost_ms.is_some();
         // After a loss, a transaction can hang in just that replica of the source from which it was copied.
-        let hangs_in_copy =
-            output.ends_with_error("does not end where") && self.has_open_transaction(link.to);
+        let hangs_in_copy = output.ends_with(|it| matches!(it, Outcome::EndsDiffer { .. }))
+            && self.has_open_transaction(link.to);
         let hangs = (hangs_in_copy || self.has_open_transaction(link.from))
             && self.partitions(link.from).iter().any(has_lost);
         hangs || self.has_stopped_topic(link)
@@ -153,7 +159,7 @@ impl Sites {
     fn end_hanging_transactions(&mut self, site: SiteId, output: &Output) {
         let mut names = self.partitions(site);
         names.retain(|name| {
-            output.says(&format!("still open in {name}. If it stays open"))
+            output.quotes(&Outcome::StillOpen { name: name.clone() })
                 && self.judge.ledger(site, name).lost_ms.is_some()
         });
         if names.is_empty() {
@@ -220,13 +226,13 @@ impl Sites {
                 }
             }
             if TOPICS.iter().all(|it| self.is_promoted(link.to, it.name))
-                && (output.is_success() || output.ends_with_error("NOT copied"))
+                && (output.is_success() || output.ends_with(|it| *it == Outcome::LateRecords))
             {
                 break;
             }
-            self.accepts_loss |= output.ends_with_error("--accept-loss") && self.begins_too_late(link);
+            self.accepts_loss |= output.asks_to_accept_loss() && self.begins_too_late(link);
             self.accepts_loss |= fails_for_moved_group(&output);
-            if output.ends_with_error("--accept-loss") && self.lacks_value_of_other_replica(link) {
+            if output.asks_to_accept_loss() && self.lacks_value_of_other_replica(link) {
                 let topic = Patterns::new("topics", COMPACTED.name).unwrap();
                 self.command(link, "recopy", async move |mirror| {
                     mirror.recopy(&topic, true).await

@@ -55,10 +55,10 @@ impl Sites {
         }
     }
 
-    fn commit_early(&mut self, site: SiteId, topic: Topic, offset: i64) {
+    pub fn commit(&mut self, site: SiteId, group: &'static str, topic: Topic, offset: i64) {
         self.complete(site, "a group commits", async move |mut client| {
             while client
-                .commit_offset_of(EARLY, &topic.partition(0), offset)
+                .commit_offset_of(group, &topic.partition(0), offset)
                 .await
                 .is_err()
             {}
@@ -69,8 +69,8 @@ impl Sites {
     pub fn move_group_early(&mut self, link: Link) -> Option<MovedGroup> {
         let end = |sites: &Self, site, topic: Topic| sites.judge.ledger(site, &topic.partition(0)).decided_to;
         let in_input = end(self, link.from, INPUT);
-        self.commit_early(link.from, OUTPUT, 0);
-        self.commit_early(link.from, INPUT, in_input);
+        self.commit(link.from, EARLY, OUTPUT, 0);
+        self.commit(link.from, EARLY, INPUT, in_input);
         if !self.verify(link).is_success() {
             return None;
         }
@@ -78,7 +78,7 @@ impl Sites {
         note(format_args!(
             "a group moves at {in_input} of the input, and reads the output up to {in_output}"
         ));
-        self.commit_early(link.to, OUTPUT, in_output);
+        self.commit(link.to, EARLY, OUTPUT, in_output);
         if fastrand::u8(..4) > 0 {
             self.complete(link.from, "a group is deleted", async |mut admin| {
                 let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(EARLY))]);

@@ -116,6 +116,11 @@ impl Sites {
         self.create_acls(link.from, denial_of_list(link));
     }
 
+    /// The destination denies the programs of `link` this group until the faults are healed.
+    pub fn deny_group(&mut self, link: Link, group: &str) {
+        self.create_acls(link.to, denial(link, ResourceType::Group, group, codes::ALL_OPERATIONS));
+    }
+
     pub fn admit_leaver(&mut self, site: SiteId) {
         let acl = allow_everybody(ResourceType::Topic, INPUT.name);
         self.create_acls(site, vec![acl.clone(), acl.with_principal(text(LEAVER))]);

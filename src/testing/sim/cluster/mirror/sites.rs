@@ -24,12 +24,14 @@ use super::backup::Recorders;
 use super::faults::{Fault, Faults};
 use super::judge::Judge;
 use super::ledger::Outline;
+use super::output::Output;
 use crate::isolation::{note, now_ms, set_position};
 use kavka_cluster_client::Properties;
 use kavka_cluster_client::mirror_state::Phase;
 use kavka_concepts::TopicPartition;
 use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
 use kavka_copying::completeness::OnLoss;
+use kavka_copying::outcomes::{Message, Outcome};
 use kavka_copying::{CopyError, CopyResult, Print};
 use kavka_io::clock::Clock;
 use kavka_io::sim_network::{HostId, SimHost, SimNetwork};
@@ -83,44 +85,6 @@ impl Link {
 
     pub fn command_host(self) -> HostId {
         host(self.to, 8)
-    }
-}
-
-/// What a process of the mirror has printed, and its result unless it still runs or was killed.
-#[derive(Debug, Clone, Default)]
-pub struct Output {
-    pub lines: String,
-    /// What it has printed to stderr.
-    pub remarks: String,
-    pub result: Option<CopyResult>,
-}
-
-impl Output {
-    pub fn is_success(&self) -> bool {
-        self.result == Some(Ok(()))
-    }
-
-    pub fn says(&self, words: &str) -> bool {
-        self.lines.contains(words) || self.remarks.contains(words) || self.ends_with_error(words)
-    }
-
-    pub fn ends_with_error(&self, words: &str) -> bool {
-        matches!(&self.result, Some(Err(error)) if error.to_string().contains(words))
-    }
-
-    pub fn warns_of(&self, name: &str) -> bool {
-        self.remarks
-            .lines()
-            .any(|it| it.starts_with("Warning") && it.contains(name))
-    }
-
-    /// Puts what an earlier attempt has printed before this one's.
-    pub fn after(self, earlier: Self) -> Self {
-        Self {
-            lines: earlier.lines + &self.lines,
-            remarks: earlier.remarks + &self.remarks,
-            result: self.result,
-        }
     }
 }
 
@@ -416,11 +380,11 @@ impl Sites {
             Rc::<RefCell<Output>>::default(),
         );
         let clock = process.clock(Arc::default());
-        let printer = |stream: fn(&mut Output) -> &mut String| -> Print {
+        let printer = |stream: fn(&mut Output) -> &mut Vec<Message>| -> Print {
             let output = output.clone();
             Box::new(move |line| {
                 note(format_args!("program {host}: {line}"));
-                stream(&mut output.borrow_mut()).extend([line, "\n"]);
+                stream(&mut output.borrow_mut()).push(line.clone());
             })
         };
         let (printers, returned) = (
@@ -496,7 +460,10 @@ impl Sites {
                 if self.has_ended(host)
                     && let Some(Err(CopyError::Fatal(reason))) = self.end_program(host).result
                 {
-                    assert!(reason.contains("has taken over"), "a copier gives up: {reason}");
+                    assert!(
+                        matches!(reason.outcomes(), [Outcome::TakenOver { .. }]),
+                        "a copier gives up: {reason}"
+                    );
                 }
             }
             if now_ms() >= self.faults.no_start_until_ms

@@ -10,11 +10,13 @@ use super::super::workloads::producers::COMPACTED;
 use super::super::workloads::transactions::INPUT;
 use super::applications::{GROUPS, TOPICS, TRIMMED};
 use super::ledger::Entry;
+use super::output::{Output, quote};
 use super::rehearsals::EARLY;
-use super::sites::{Link, Output, SiteId, Sites};
+use super::sites::{Link, SiteId, Sites};
 use super::verdicts::table;
 use crate::isolation::now_ms;
 use kavka_concepts::TopicPartition;
+use kavka_copying::outcomes::Outcome;
 
 pub const FALSE_SUCCESS: &str = "a success is false";
 
@@ -141,14 +143,15 @@ impl Sites {
     }
 
     pub fn is_said_to_be_hidden(&self, link: Link, group: &str, since_ms: i64, output: &Output) -> bool {
-        self.judge.was_denied(link.from, group, since_ms) && output.remarks.contains("may be hidden")
+        self.judge.was_denied(link.from, group, since_ms)
+            && quote(&output.remarks, &Outcome::GroupsMayBeHidden)
     }
 
     /// Even a forced promotion must name each topic of the mirror that it leaves closed or absent.
     pub fn check_none_passed_over(&self, link: Link, known: &[&str], output: &Output) {
         for topic in known.iter().filter(|it| !self.is_promoted(link.to, it)) {
             assert!(
-                output.warns_of(topic) && !output.says(&format!("{topic} is promoted.")),
+                output.warns_of(topic) && !output.calls_promoted(topic),
                 "{FALSE_SUCCESS}: {topic} of {link:?} is not promoted: {output:?}"
             );
         }

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::super::applications::{CHANGING, PASSING_PREFIX};
+use super::super::applications::{CHANGING, PASSING_PREFIX, TOPICS};
 use super::super::cut_off::{NEW_CONFIG, change_config_behind_first_broker, strand_with_deposed_leader};
 use super::super::faults::{Fault, choose_kinds};
+use super::super::output::{Output, reason_in};
 use super::super::rights::{LEAVER, revoke_leaver};
 use super::super::sites::{Sites, seconds_in_ms, two_brokers};
 use super::{COMPACTED, HOME, INPUT, Recorders, Wish, begin, begin_on, settle};
@@ -13,8 +14,38 @@ use crate::cluster::bucket::Mood;
 use crate::cluster::faults::has_key;
 use crate::isolation::{Isolated, note, now_ms};
 use kavka_concepts::ConfigResource;
+use kavka_copying::outcomes::{Outcome, WRITING_TO_THE_STORE};
 use kavka_protocol::ApiKey;
 use kavka_test_support::seeds::run_seeds;
+
+fn tells_of_compaction(output: &Output) -> bool {
+    TOPICS.iter().any(|it| {
+        output.quotes(&Outcome::CompactedBeforeBackup {
+            topic: it.name.to_owned(),
+        })
+    })
+}
+
+fn tells_of_loss(output: &Output) -> bool {
+    let is_of_records = |text: &str, topic: &str| {
+        matches!(
+            reason_in(text, topic),
+            Some(Outcome::SourceLostOffsets { .. } | Outcome::SourceLacksRecord { .. })
+        )
+    };
+    output
+        .messages()
+        .iter()
+        .any(|text| TOPICS.iter().any(|it| is_of_records(text, it.name)))
+        || output.tells(|it| matches!(it, Outcome::CheckpointRefused { .. }))
+        || [
+            Outcome::ClusterLost,
+            Outcome::StateLost,
+            Outcome::UpstreamStateLost,
+        ]
+        .iter()
+        .any(|it| output.quotes(it))
+}
 
 /// Runs until the backup has all that the source has now. Returns how long that has taken.
 fn await_completion(sites: &mut Sites) -> i64 {
@@ -122,7 +153,7 @@ fn deletion_while_the_store_is_down_adds_no_load_on_the_source() {
             sites.programs[&HOME.copier_hosts()[0]]
                 .1
                 .borrow()
-                .says("fails in writing")
+                .tells(|it| matches!(it, Outcome::JobFails { job, .. } if job == WRITING_TO_THE_STORE))
         });
         sites.delete_at_source(CHANGING);
         sites.run_for(seconds_in_ms(20));
@@ -196,7 +227,7 @@ fn topic_that_is_hidden_while_it_is_restored_is_named() {
         sites.abandon_restore(&wish);
         sites.run_until("the backup has noticed the restore", |sites| {
             let output = sites.programs[&HOME.copier_hosts()[0]].1.borrow();
-            output.says("Until their restore ends")
+            output.tells(|it| matches!(it, Outcome::AwaitsRestores { .. }))
         });
         let topic = &wish.names[INPUT.name];
         sites.hide(HOME, topic);
@@ -376,7 +407,7 @@ fn backup_that_has_long_followed_a_deposed_leader_misses_no_tombstone() {
         sites.network.mend(&[link]);
         await_completion(&mut sites);
         let output = sites.end_program(HOME.copier_hosts()[0]);
-        assert!(output.says("may have dropped a tombstone"), "{output:?}");
+        assert!(tells_of_compaction(&output), "{output:?}");
     });
     run_seeds(2, |seed| simulation.expect_success(seed));
 }
@@ -404,7 +435,7 @@ fn backup_that_begins_at_a_deposed_leader_misses_no_tombstone() {
         sites.network.mend(&[link]);
         await_completion(&mut sites);
         let output = sites.end_program(host);
-        assert!(output.says("may have dropped a tombstone"), "{output:?}");
+        assert!(tells_of_compaction(&output), "{output:?}");
     });
     run_seeds(2, |seed| simulation.expect_success(seed));
 }
@@ -416,8 +447,9 @@ fn recreated_topic_is_not_said_to_have_lost_records() {
         sites.recreate_unnoticed(CHANGING);
         await_completion(&mut sites);
         let output = sites.end_program(HOME.copier_hosts()[0]);
+        let topic = CHANGING.name.to_owned();
         assert!(
-            output.says("changing was deleted") && !output.says("has lost"),
+            output.quotes(&Outcome::Deleted { topic }) && !tells_of_loss(&output),
             "{output:?}"
         );
     });

@@ -8,6 +8,7 @@
 //! judge       compares each of those with the source
 //! verdicts    compares restored topics with their checkpoint
 //! churn       runs of their own, in which the source creates and deletes topics
+//! sequences   all short sequences of restores, and the offsets of a group after each
 //! ```
 //!
 //! So every time is judged, although a run restores only one or two.
@@ -16,6 +17,7 @@ mod churn;
 mod judge;
 mod operator;
 mod recorders;
+mod sequences;
 mod store;
 mod times;
 mod verdicts;

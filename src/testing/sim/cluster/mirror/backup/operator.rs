@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::super::applications::{GROUPS, TOPICS};
-use super::super::sites::{Link, Output, PATIENCE_MS, SiteId, Sites};
+use super::super::output::Output;
+use super::super::sites::{Link, PATIENCE_MS, SiteId, Sites};
 use super::recorders::selection;
 use super::store::garble;
 use super::times::{PREFIX, Spans, Time};
@@ -14,11 +15,11 @@ use crate::isolation::{note, now_ms};
 use kavka_backup::{Backup, Restoration, RestoredAcls};
 use kavka_buckets::StoreError;
 use kavka_cluster_client::Cluster;
+use kavka_concepts::TopicPartition;
 use kavka_copying::completeness::OnLoss;
+use kavka_copying::outcomes::Outcome;
 use kavka_copying::{CopyError, CopyResult};
 use kavka_io::sim_network::HostId;
-
-pub const LOST_END: &str = "has lost the restored offsets";
 
 /// What the operator wants restored.
 #[derive(Clone)]
@@ -46,10 +47,10 @@ impl Wish {
     }
 }
 
-impl Output {
-    fn fails_with(&self, words: &str) -> bool {
-        matches!(self.result, Some(Err(_))) && self.says(words)
-    }
+/// The topic may have been restored under a prefix.
+pub fn is_lost_end(outcome: &Outcome, partition: &TopicPartition) -> bool {
+    matches!(outcome, Outcome::RestoredOffsetsLost { name, .. }
+        if name.topic.ends_with(&*partition.topic) && name.partition == partition.partition)
 }
 
 impl Sites {
@@ -103,10 +104,9 @@ impl Sites {
                 &output,
             ),
             Some(Err(_))
-                if output.ends_with_error("--accept-loss")
-                    && judged.iter().any(|it| self.may_lack_something(it)) => {}
+                if output.asks_to_accept_loss() && judged.iter().any(|it| self.may_lack_something(it)) => {}
             Some(Err(error)) => assert!(
-                self.has_expired(&time) && !error.to_string().contains("fault"),
+                self.has_expired(&time) && !output.ends_with(|it| matches!(it, Outcome::Faults { .. })),
                 "time {} is not verified: {error}",
                 time.number
             ),
@@ -185,9 +185,9 @@ impl Sites {
     /// The operator accepts what the backup lacks or the cluster has lost, but not what a fault only delays.
     fn has_lasting_loss(&self, wish: &Wish, output: &Output) -> bool {
         let has_lost_end = self.partitions(wish.site).iter().any(|name| {
-            output.says(&format!("{name} {LOST_END}")) && self.judge.ledger(wish.site, name).lost_ms.is_some()
+            output.tells(|it| is_lost_end(it, name)) && self.judge.ledger(wish.site, name).lost_ms.is_some()
         });
-        (has_lost_end || (output.ends_with_error("--accept-loss") && self.may_lack_something(&wish.time)))
+        (has_lost_end || (output.asks_to_accept_loss() && self.may_lack_something(&wish.time)))
             && now_ms() > self.faults.end_ms.max(self.judge.disturbed_until_ms)
     }
 
@@ -209,7 +209,7 @@ impl Sites {
             if output.is_success() {
                 break;
             } else if self.has_expired(&wish.time)
-                || (wish.skipped.is_some() && output.says("too few to abort"))
+                || (wish.skipped.is_some() && output.tells(|it| matches!(it, Outcome::TooFewToAbort { .. })))
             {
                 note("the restore is given up");
                 self.accepts_loss = false;
@@ -232,7 +232,7 @@ impl Sites {
             self.recorders()
                 .accepted_losses
                 .borrow_mut()
-                .push_str(&output.remarks);
+                .extend_from_slice(&output.remarks);
         } else if wish.time.complete_ms.is_none() && is_partial {
             self.check_whole_topics(&wish.time, |it| wish.names.contains_key(it), &output);
         } else {
@@ -243,12 +243,14 @@ impl Sites {
             .names
             .keys()
             .filter_map(|it| wish.time.topics[it].warning.clone());
-        for words in warnings.chain(
-            wish.skipped
-                .iter()
-                .flat_map(|(topic, spans)| ranges(topic, spans)),
-        ) {
-            assert!(output.says(&words), "the restore does not tell of {words}");
+        for warning in warnings {
+            assert!(output.names(&warning), "the restore does not tell of {warning}");
+        }
+        if let Some((topic, spans)) = &wish.skipped {
+            assert!(
+                tells_of_damage(&output, topic, spans),
+                "the restore does not tell of {spans:?} of {topic}"
+            );
         }
         true
     }
@@ -272,10 +274,12 @@ impl Sites {
             .borrow()
             .iter()
             .any(|(name, end_ms)| {
-                *end_ms == i64::MAX && output.fails_with(&format!("{name} is half restored"))
+                *end_ms == i64::MAX
+                    && output.tells(|it| matches!(it, Outcome::HalfRestored { topic, .. } if topic == name))
             });
+        let names_existing = output.tells(|it| matches!(it, Outcome::TopicsExist { .. }));
         assert!(
-            output.fails_with("a topic that exists") || names_abandoned_restore,
+            output.has_failed() && (names_existing || names_abandoned_restore),
             "a restore is not refused: {output:?}"
         );
         assert_eq!(before, look(self), "a refused restore has changed something");
@@ -286,12 +290,11 @@ impl Sites {
         let name = fastrand::choice(wish.names.keys()).unwrap().clone();
         let (topic, store) = (&wish.time.topics[&name], self.recorders().store.clone());
         let piece = fastrand::choice(&topic.pieces).filter(|_| fastrand::u8(..6) > 0);
-        let (key, mut words) = match piece {
-            Some((key, spans)) => (key, ranges(&name, spans)),
-            None => (&topic.manifest_key, vec![format!("all offsets of {name}")]),
-        };
-        words.push(key[PREFIX.len()..].to_owned());
-        note(format_args!("an object is damaged: {words:?}"));
+        let (key, spans) = piece.map_or((&topic.manifest_key, None), |(key, spans)| (key, Some(spans)));
+        note(format_args!(
+            "an object is damaged: {key}, with {spans:?} of {name}"
+        ));
+        let names_object = |output: &Output| output.has_failed() && output.names(&key[PREFIX.len()..]);
         let bytes = store.0.lock().objects.remove(key).unwrap();
         if fastrand::bool() {
             store.0.lock().objects.insert(key.clone(), garble(&bytes));
@@ -302,13 +305,14 @@ impl Sites {
                 backup.verify(at_ms, OnLoss::Accept).await
             })
         });
-        assert!(
-            of_all.fails_with(&key[PREFIX.len()..]),
-            "the damage is not found: {of_all:?}"
-        );
+        assert!(names_object(&of_all), "the damage is not found: {of_all:?}");
         for output in [of_one, self.attempt_restore(wish)] {
+            let names_offsets = match spans {
+                Some(spans) => tells_of_damage(&output, &name, spans),
+                None => output.quotes(&Outcome::DamagedTopic { topic: name.clone() }),
+            };
             assert!(
-                words.iter().all(|it| output.fails_with(it)),
+                names_object(&output) && names_offsets,
                 "the damage is not named: {output:?}"
             );
         }
@@ -319,10 +323,9 @@ impl Sites {
     }
 }
 
-fn ranges(topic: &str, spans: &Spans) -> Vec<String> {
-    Vec::from_iter(
-        spans
-            .iter()
-            .map(|(index, it)| format!(" {} to {} of {topic}-{index}", it.start, it.end - 1)),
-    )
+fn tells_of_damage(output: &Output, topic: &str, spans: &Spans) -> bool {
+    spans.iter().all(|(index, offsets)| {
+        let span = (TopicPartition::new(topic, *index as i32), offsets.clone());
+        output.tells(|it| matches!(it, Outcome::DamagedOffsets { spans } if spans.contains(&span)))
+    })
 }

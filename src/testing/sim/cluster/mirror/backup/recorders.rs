@@ -17,6 +17,7 @@ use crate::isolation::{note, now_ms};
 use kavka_backup::{Backup, Recording};
 use kavka_cluster_client::{ClientSettings, Cluster, Properties};
 use kavka_copying::completeness::OnLoss;
+use kavka_copying::outcomes::{Message, Outcome};
 use kavka_copying::selection::Selection;
 use kavka_copying::{CopyError, CopyResult};
 use kavka_io::sim_network::HostId;
@@ -31,7 +32,7 @@ pub struct Recorders {
     /// When each restore into the source has ended, by the topic's name.
     pub restored_ms: RefCell<BTreeMap<String, i64>>,
     /// What the restores have printed on stderr when they succeeded with `--accept-loss`.
-    pub accepted_losses: RefCell<String>,
+    pub accepted_losses: RefCell<Vec<Message>>,
     /// No recorder has started before this.
     pub began_ms: i64,
     pub has_own_faults: bool,
@@ -197,7 +198,10 @@ impl Sites {
             {
                 if let Err(CopyError::Fatal(reason)) = result {
                     assert!(
-                        reason.contains("Another process"),
+                        matches!(
+                            reason.outcomes(),
+                            [Outcome::OtherWriter { .. } | Outcome::CheckpointRefused { .. }]
+                        ),
                         "a recorder gives up: {reason}"
                     );
                 }

@@ -4,14 +4,16 @@
 use super::super::applications::GROUPS;
 use super::super::judge::NO_POSITION;
 use super::super::ledger::{Entry, Kind};
+use super::super::output::{outcomes, quote};
 use super::super::sites::{SiteId, Sites};
 use super::super::verdicts::table;
-use super::operator::{LOST_END, Wish};
+use super::operator::{Wish, is_lost_end};
 use super::times::StoredLog;
 use crate::cluster::workloads::producers::COMPACTED;
 use crate::cluster::workloads::transactions::INPUT;
 use crate::isolation::note;
 use kavka_concepts::TopicPartition;
+use kavka_copying::outcomes::Outcome;
 
 struct Restored<'a> {
     site: SiteId,
@@ -55,11 +57,8 @@ impl Sites {
         for it in &all {
             // What the cluster loses after it has acknowledged all records is lost as any producer's is.
             let is_intact = self.judge.ledger(site, &it.name).lost_ms < Some(filled_ms)
-                && !self
-                    .recorders()
-                    .accepted_losses
-                    .borrow()
-                    .contains(&format!("{} {LOST_END}", it.name));
+                && !outcomes(&self.recorders().accepted_losses.borrow())
+                    .any(|outcome| is_lost_end(outcome, &it.name));
             if self.judge.ledger(site, &it.name).lost_ms.is_some() {
                 note(format_args!(
                     "{} has lost records, before it was filled: {is_intact}",
@@ -85,11 +84,10 @@ impl Sites {
                 let may_be_set_back = wish.skipped.as_ref().is_some_and(|it| it.0 != INPUT.name);
                 let is_given_up = found == NO_POSITION
                     && self.judge.was_denied(site, group, 0)
-                    && self
-                        .recorders()
-                        .accepted_losses
-                        .borrow()
-                        .contains(&format!("the group {group}"));
+                    && quote(
+                        &self.recorders().accepted_losses.borrow(),
+                        &Outcome::GroupFails { id: group.to_owned() },
+                    );
                 assert!(
                     found == stored || is_given_up || (may_be_set_back && (0..stored).contains(&found)),
                     "{group} has the position {found} on {new}, not {stored}"
