@@ -17,7 +17,7 @@ use kavka_record::{BatchHeader, MAGIC_OFFSET, NO_PARTITION_LEADER_EPOCH};
 const SMALL_BATCH_BYTES: usize = 8 * 1024;
 
 #[derive(Debug, thiserror::Error)]
-pub enum CopyError {
+pub enum CopyAppendError {
     #[error("The topic takes no copies, because it is not marked as a mirror.")]
     NotMarked,
     #[error("The ticket has ended, because the leader has changed or has given out another.")]
@@ -29,7 +29,6 @@ pub enum CopyError {
 }
 
 impl UnifiedLog {
-    #[doc(hidden)]
     pub fn is_marked(&self) -> bool {
         self.settings.is_marked.load(Ordering::Acquire)
     }
@@ -64,20 +63,19 @@ impl UnifiedLog {
         }
     }
 
-    /// `ticket` is the one in force. After a `CopyError::Log`, the first batches may have been written. The
-    /// caller must go on with `flush_if_due`.
-    #[doc(hidden)]
+    /// `ticket` is the one in force. After a `CopyAppendError::Log`, the first batches may have been written.
+    /// The caller must go on with `flush_if_due`.
     pub fn append_copy(
         &self,
         append: &CopyAppend,
         batches: CopiedBatches,
         leader_epoch: i32,
         ticket: u64,
-    ) -> Result<CopyAnswer, CopyError> {
+    ) -> Result<CopyAnswer, CopyAppendError> {
         let mut writer = self.lock_to_grow()?;
         let mut open_transactions = Vec::new();
         if !self.is_marked() {
-            return Err(CopyError::NotMarked);
+            return Err(CopyAppendError::NotMarked);
         } else if append.expected_end == TAKE_TICKET {
             let open = writer.producer_state.open_transactions();
             open_transactions.extend(open.map(|entry| OpenTransaction {
@@ -86,9 +84,9 @@ impl UnifiedLog {
                 coordinator_epoch: entry.coordinator_epoch,
             }));
         } else if ![NO_TICKET, ticket].contains(&append.ticket) {
-            return Err(CopyError::StaleTicket);
+            return Err(CopyAppendError::StaleTicket);
         } else if append.expected_end != self.log_end_offset() {
-            return Err(CopyError::OtherEnd(self.log_end_offset()));
+            return Err(CopyAppendError::OtherEnd(self.log_end_offset()));
         } else {
             // This comes first, because on a full disk it is what frees space.
             self.increment_log_start_offset(&mut writer, append.log_start.min(self.high_watermark()))?;

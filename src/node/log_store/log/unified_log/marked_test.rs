@@ -58,7 +58,7 @@ fn control(offset: i64, kind: ControlRecordType) -> Bytes {
     control_batch(in_transaction(offset, 1), kind, &[0; 6], NOW).unwrap()
 }
 
-fn copy(node: &TestNode, log_start: i64, batches: &[Bytes]) -> Result<CopyAnswer, CopyError> {
+fn copy(node: &TestNode, log_start: i64, batches: &[Bytes]) -> Result<CopyAnswer, CopyAppendError> {
     let append = CopyAppend {
         expected_end: node.log.log_end_offset(),
         log_start,
@@ -184,7 +184,7 @@ fn batches_that_can_never_be_taken_are_refused_with_the_reason() {
     ] {
         let error = copy(&node, 0, &[first.clone(), second]).unwrap_err();
         assert!(
-            matches!(error, CopyError::Log(LogError::InvalidRecord { .. })),
+            matches!(error, CopyAppendError::Log(LogError::InvalidRecord { .. })),
             "{error}"
         );
         assert!(error.to_string().contains(words), "{error}");

@@ -7,7 +7,7 @@ use crate::error_map::replica_error;
 use crate::waiting::purgatory::NewBytes;
 use crate::{ACKS_ALL, ReplicaError};
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend, NO_TICKET, TAKE_TICKET};
-use kavka_log::{CopiedBatches, CopyError, PlannedAppend, UnifiedLog};
+use kavka_log::{CopiedBatches, CopyAppendError, PlannedAppend, UnifiedLog};
 use kavka_protocol::{ApiError, ErrorCode};
 
 #[derive(Default)]
@@ -81,7 +81,7 @@ impl Partition {
         append: &CopyAppend,
         batches: CopiedBatches,
         leader_epoch: i32,
-    ) -> Result<CopyAnswer, CopyError> {
+    ) -> Result<CopyAnswer, CopyAppendError> {
         let mut ticket = self.ticket.lock();
         let number = match append.expected_end {
             TAKE_TICKET => self.new_ticket(),
@@ -117,12 +117,12 @@ impl Partition {
     }
 
     /// Only an error of the log counts as a failure. A mirror meets the others in its ordinary work.
-    fn copy_refused(&self, error: CopyError) -> CopyRefusal {
+    fn copy_refused(&self, error: CopyAppendError) -> CopyRefusal {
         let (code, log_end) = match error {
-            CopyError::NotMarked => (ErrorCode::InvalidTopicException, -1),
-            CopyError::StaleTicket => (ErrorCode::OffsetOutOfRange, -1),
-            CopyError::OtherEnd(log_end) => (ErrorCode::OffsetOutOfRange, log_end),
-            CopyError::Log(error) => {
+            CopyAppendError::NotMarked => (ErrorCode::InvalidTopicException, -1),
+            CopyAppendError::StaleTicket => (ErrorCode::OffsetOutOfRange, -1),
+            CopyAppendError::OtherEnd(log_end) => (ErrorCode::OffsetOutOfRange, log_end),
+            CopyAppendError::Log(error) => {
                 self.on_append_failure(&error);
                 return self.copy_failed(error.into());
             }
