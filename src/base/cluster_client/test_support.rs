@@ -12,6 +12,7 @@ use kavka_protocol::messages::{ApiVersionsResponse, RequestHeader};
 use kavka_protocol::{ApiKey, Decodable, Encodable, ErrorCode, HeaderVersion};
 
 /// The highest version that the fake node serves of any request.
+#[cfg(test)]
 const VERSION: i16 = 8;
 
 /// A request that waits for its response.
@@ -45,7 +46,8 @@ impl Asked {
 
 /// Starts a node that answers ApiVersions by itself. For each other request, `answer` gets the request's
 /// number on its connection, and returns the response, or `None` to close the connection.
-pub async fn fake_node<R>(answer: fn(usize) -> Option<R>) -> Address
+#[cfg(test)]
+pub(crate) async fn fake_node<R>(answer: fn(usize) -> Option<R>) -> Address
 where
     R: Encodable + HeaderVersion + Send + 'static,
 {
@@ -53,7 +55,8 @@ where
 }
 
 /// Like [`fake_node`], for a test that needs responses of several types.
-pub async fn fake_node_of_many_apis(
+#[cfg(test)]
+pub(crate) async fn fake_node_of_many_apis(
     answer: impl Fn(&Asked) -> Option<BytesMut> + Clone + Send + 'static,
 ) -> Address {
     fake_node_serving(SERVED.map(|key| (key, VERSION)).to_vec(), answer).await
@@ -113,6 +116,7 @@ async fn serve(
     }
 }
 
+#[cfg(test)]
 const SERVED: [ApiKey; 16] = [
     ApiKey::Produce,
     ApiKey::Metadata,

@@ -132,4 +132,4 @@ pub const GROUP_VERSION: &str = "group.version";
 /// Name of the feature that lives in control records only (KIP-853).
 pub const KRAFT_VERSION: &str = "kraft.version";
 /// Name of the feature that says what producers' transactions are like (KIP-890).
-pub const TRANSACTION_VERSION: &str = "transaction.version";
+pub(crate) const TRANSACTION_VERSION: &str = "transaction.version";

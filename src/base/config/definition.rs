@@ -23,7 +23,7 @@ pub enum ConfigType {
 
 /// When a broker's key can be changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum UpdateMode {
+pub(crate) enum UpdateMode {
     ReadOnly,
     PerBroker,
     ClusterWide,
@@ -33,7 +33,7 @@ pub enum UpdateMode {
 
 /// What values of a key are valid, beyond its type.
 #[derive(Debug, Clone, PartialEq)]
-pub enum ValidValues {
+pub(crate) enum ValidValues {
     Any,
     NonNull,
     NonEmpty,
@@ -59,9 +59,9 @@ pub struct ConfigKey {
     /// `None` stands for null. The entries of a list are separated by commas.
     pub default: Option<&'static str>,
     pub is_required: bool,
-    pub valid_values: ValidValues,
+    pub(crate) valid_values: ValidValues,
     pub is_internal: bool,
-    pub update_mode: UpdateMode,
+    pub(crate) update_mode: UpdateMode,
 }
 
 /// The keys of one scope, in the table's order.
@@ -110,7 +110,7 @@ pub fn topic_synonyms(topic_key: &str) -> &'static [&'static str] {
 }
 
 /// The synonym that DescribeConfigs shows (`LogConfig.TOPIC_CONFIG_SYNONYMS`).
-pub fn topic_synonym(topic_key: &str) -> Option<&'static str> {
+pub(crate) fn topic_synonym(topic_key: &str) -> Option<&'static str> {
     topic_synonyms(topic_key).first().copied()
 }
 

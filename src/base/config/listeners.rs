@@ -155,7 +155,7 @@ pub fn parse_endpoints(
 }
 
 /// Two listeners may share a port only if one has an IPv4 address and the other an IPv6 address.
-pub fn require_different_ports(key: &str, endpoints: &[Endpoint]) -> Result<(), ConfigError> {
+pub(crate) fn require_different_ports(key: &str, endpoints: &[Endpoint]) -> Result<(), ConfigError> {
     for (index, endpoint) in endpoints.iter().enumerate() {
         // The system picks a free port for each listener with port 0.
         if endpoint.port == 0 {
@@ -200,7 +200,7 @@ fn shared_port_error(key: &str, all: &[Endpoint], one: &Endpoint, other: &Endpoi
     ConfigError::invalid(key, list, expected)
 }
 
-pub fn parse_quorum_voters(entries: &[String]) -> Result<Vec<QuorumVoter>, ConfigError> {
+pub(crate) fn parse_quorum_voters(entries: &[String]) -> Result<Vec<QuorumVoter>, ConfigError> {
     const KEY: &str = "controller.quorum.voters";
     const FORM: &str = "Each entry should be in the form `{id}@{host}:{port}`.";
     let mut voters: BTreeMap<i32, QuorumVoter> = BTreeMap::new();
@@ -229,7 +229,7 @@ pub fn parse_quorum_voters(entries: &[String]) -> Result<Vec<QuorumVoter>, Confi
     Ok(voters.into_values().collect())
 }
 
-pub fn parse_bootstrap_servers(entries: &[String]) -> Result<Vec<(String, u16)>, ConfigError> {
+pub(crate) fn parse_bootstrap_servers(entries: &[String]) -> Result<Vec<(String, u16)>, ConfigError> {
     const KEY: &str = "controller.quorum.bootstrap.servers";
     entries
         .iter()

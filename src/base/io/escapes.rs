@@ -34,7 +34,7 @@ pub fn log_line(text: &str) -> String {
 }
 
 /// A URL in running text ends at a blank, a quote or an escape. So no user's text can hide what follows it.
-pub fn hide_secrets_in_text(text: &str) -> String {
+pub(crate) fn hide_secrets_in_text(text: &str) -> String {
     let ends_word = |letter: char| letter.is_whitespace() || matches!(letter, '"' | '\\');
     let mut shown = String::with_capacity(text.len());
     for piece in text.split_inclusive(ends_word) {

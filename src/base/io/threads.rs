@@ -105,7 +105,7 @@ pub fn is_simulated() -> bool {
 }
 
 /// How many threads may share a piece of work for which `wanted` are configured.
-pub fn parallelism(wanted: usize) -> usize {
+pub(crate) fn parallelism(wanted: usize) -> usize {
     if is_simulated() { 1 } else { wanted }
 }
 

@@ -117,7 +117,8 @@ impl Histogram {
     }
 
     /// The quantiles of the previous and the current window in milliseconds, or 0 if both are empty.
-    pub fn recent_quantiles_ms<const N: usize>(&self, quantiles: [f64; N], now: Instant) -> [f64; N] {
+    #[cfg(test)]
+    pub(crate) fn recent_quantiles_ms<const N: usize>(&self, quantiles: [f64; N], now: Instant) -> [f64; N] {
         let counts = self.roll_window_and_count(now);
         quantiles.map(|share| quantile_ms(&counts, share))
     }

@@ -94,7 +94,7 @@ enum Chunk<'a> {
     LargeSnappy(Box<LargeSnappyBlock<'a>>),
 }
 
-pub struct Inflater<'a> {
+pub(crate) struct Inflater<'a> {
     compression: Compression,
     codec: Codec,
     /// The unread part of the payload.

@@ -100,7 +100,7 @@ impl Allowance {
 #[derive(Debug, Clone, Copy)]
 pub struct EffortMeter<'a> {
     pub allowance: &'a Allowance,
-    pub work_per_byte: u64,
+    pub(crate) work_per_byte: u64,
 }
 
 impl<'a> EffortMeter<'a> {

@@ -28,7 +28,7 @@ const TIMESTAMP_OFFSET: usize = 18;
 /// The bytes for CRC, magic, attributes, key size and value size.
 pub const RECORD_OVERHEAD_V0: usize = 14;
 /// Magic 1 adds a timestamp.
-pub const RECORD_OVERHEAD_V1: usize = 22;
+pub(crate) const RECORD_OVERHEAD_V1: usize = 22;
 /// A message in a wrapper is held whole, so it may inflate to no more than this.
 const INNER_SIZE_MAX: usize = 128 << 20;
 

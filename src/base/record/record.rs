@@ -60,7 +60,7 @@ pub fn parse_record(bytes: &[u8]) -> Result<(RawRecord<'_>, usize), InvalidRecor
 
 /// Reads a record's body, which must fill `body`.
 #[inline(always)]
-pub fn parse_body(body: &[u8]) -> Result<RawRecord<'_>, InvalidRecord> {
+pub(crate) fn parse_body(body: &[u8]) -> Result<RawRecord<'_>, InvalidRecord> {
     let mut cursor = Cursor { rest: body };
     let attributes = cursor.byte()? as i8;
     let timestamp_delta = cursor.varlong()?;

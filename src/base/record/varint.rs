@@ -8,7 +8,7 @@ use bytes::BufMut;
 
 /// Reads the varint at the front of `bytes` and its size. Returns `None` if it is incomplete or too long.
 #[inline(always)]
-pub fn read_varint(bytes: &[u8]) -> Option<(i32, usize)> {
+pub(crate) fn read_varint(bytes: &[u8]) -> Option<(i32, usize)> {
     // Most lengths and deltas fit in one byte or two.
     match *bytes {
         [first, ..] if first < 0x80 => Some((unzigzag32(u32::from(first)), 1)),
@@ -32,7 +32,7 @@ fn read_long_varint(bytes: &[u8]) -> Option<(i32, usize)> {
 }
 
 #[inline(always)]
-pub fn read_varlong(bytes: &[u8]) -> Option<(i64, usize)> {
+pub(crate) fn read_varlong(bytes: &[u8]) -> Option<(i64, usize)> {
     match *bytes {
         [first, ..] if first < 0x80 => Some((unzigzag64(u64::from(first)), 1)),
         [first, second, ..] if second < 0x80 => {
@@ -67,7 +67,7 @@ pub fn put_varlong(buffer: &mut impl BufMut, value: i64) {
     buffer.put_u8(rest as u8);
 }
 
-pub fn size_of_varint(value: i32) -> usize {
+pub(crate) fn size_of_varint(value: i32) -> usize {
     size_of_varlong(i64::from(value))
 }
 

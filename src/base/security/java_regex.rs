@@ -64,7 +64,7 @@ impl JavaRegex {
 }
 
 /// Reads the `L` or `U` at the end of a mapping rule, and returns the change of case that it asks for.
-pub fn case_change(flag: &str) -> Option<fn(&str) -> String> {
+pub(crate) fn case_change(flag: &str) -> Option<fn(&str) -> String> {
     match flag {
         "" => Some(str::to_owned),
         "L" => Some(str::to_lowercase),

@@ -48,7 +48,6 @@ impl Storage {
             max_open_files: node.descriptors.log_files,
             recovery_threads_per_data_dir: usize::try_from(config.num_recovery_threads_per_data_dir)
                 .unwrap_or(1),
-            max_transaction_timeout_ms: config.transaction_max_timeout_ms,
             producer_id_expiration_ms: config.producer_id_expiration_ms,
             on_log_dir_failure: Arc::new(move |dir, error| {
                 error!(dir = %dir.display(), %error, "a log directory failed and is offline");

@@ -66,7 +66,7 @@ const SELECTION: [(&str, &str, &str); 4] = [
     ),
 ];
 
-pub fn store_flags(name: &'static str) -> [Arg; 2] {
+pub(crate) fn store_flags(name: &'static str) -> [Arg; 2] {
     [
         value(
             name,
@@ -81,7 +81,7 @@ pub fn store_flags(name: &'static str) -> [Arg; 2] {
     ]
 }
 
-pub fn cluster_flags() -> impl Iterator<Item = Arg> {
+pub(crate) fn cluster_flags() -> impl Iterator<Item = Arg> {
     let registry = value(
         "schema-registry",
         "URL",
@@ -95,7 +95,7 @@ pub fn cluster_flags() -> impl Iterator<Item = Arg> {
         .chain(broker_flags())
 }
 
-pub fn loss_flag() -> Arg {
+pub(crate) fn loss_flag() -> Arg {
     switch(
         "accept-loss",
         "Succeeds although something is missing, and reports what that is.",
@@ -265,7 +265,7 @@ pub fn open(call: &Call, writes: bool) -> ToolResult<Backup> {
     })
 }
 
-pub fn time_of(call: &Call) -> ToolResult<Option<i64>> {
+pub(crate) fn time_of(call: &Call) -> ToolResult<Option<i64>> {
     let parse = |text| {
         time::parse_ms(text).ok_or_else(|| ToolError::Usage(format!("--at is not a time. {}", time::ADVICE)))
     };

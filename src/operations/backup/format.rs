@@ -17,23 +17,23 @@ use kavka_copying::positions::{Group, GroupPositions};
 use kavka_copying::{CopyError, CopyResult, refuse};
 
 pub const VERSION: u32 = 1;
-pub const LABEL_KEY: &str = "kavka-backup.json";
-pub const CHECKPOINTS: &str = "checkpoints/";
-pub const CLUSTER: &str = "cluster/";
+pub(crate) const LABEL_KEY: &str = "kavka-backup.json";
+pub(crate) const CHECKPOINTS: &str = "checkpoints/";
+pub(crate) const CLUSTER: &str = "cluster/";
 pub const TOPICS: &str = "topics/";
-pub const CHECKPOINT_BYTES_MAX: usize = 1 << 20;
-pub const DOCUMENT_BYTES_MAX: usize = 64 << 20;
+pub(crate) const CHECKPOINT_BYTES_MAX: usize = 1 << 20;
+pub(crate) const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 /// All manifests of a backup or of a restore are in memory at once.
 const MANIFESTS_BYTES_MAX: usize = 512 << 20;
 const RECORDS_BYTES_MAX: usize = 96 << 20;
 /// So many pieces of one level are gathered into one of the next, which keeps a manifest short.
-pub const PIECES_IN_A_LIST: usize = 8;
+pub(crate) const PIECES_IN_A_LIST: usize = 8;
 const LEVEL_MAX: u8 = 12;
 const OFFSET_MAX: i64 = 1 << 62;
 
 /// It says that its folder is a backup, and of which cluster.
 #[derive(Serialize, Deserialize)]
-pub struct Label {
+pub(crate) struct Label {
     pub cluster_id: String,
 }
 
@@ -45,10 +45,10 @@ pub struct Checkpoint {
     /// It has all records that the cluster had at this time, and the positions were read then.
     pub complete_ms: Option<i64>,
     /// What keeps `complete_ms` from rising.
-    pub holdup: Option<String>,
+    pub(crate) holdup: Option<String>,
     /// While this is the newest, the checkpoints below this number do not count, even if they exist.
     pub oldest: u64,
-    pub topic_count: usize,
+    pub(crate) topic_count: usize,
     pub(crate) catalog: Object,
     pub(crate) acls: Option<Object>,
     pub(crate) schemas: Option<Object>,
@@ -102,7 +102,7 @@ pub struct Peak {
 }
 
 /// The ids of topics, by their names. An old broker gives no ids.
-pub type SourceIds = BTreeMap<String, Option<String>>;
+pub(crate) type SourceIds = BTreeMap<String, Option<String>>;
 
 /// What the backup could not get, in sentences for the user.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -111,21 +111,21 @@ pub struct Lacks {
     pub topics: BTreeMap<String, String>,
     /// The new topics that had no records at the complete time, so that no position can run ahead of them.
     #[serde(skip_serializing_if = "is_default")]
-    pub young_topics: BTreeSet<String>,
+    pub(crate) young_topics: BTreeSet<String>,
     /// The ids of the topics that the source has listed, and whose backup has not begun.
     #[serde(skip_serializing_if = "is_default")]
-    pub expected_topics: SourceIds,
+    pub(crate) expected_topics: SourceIds,
     pub records: Option<String>,
     pub groups: Option<String>,
     /// The groups of which `groups` speaks.
-    pub unread_groups: BTreeSet<String>,
+    pub(crate) unread_groups: BTreeSet<String>,
     /// True if the backup was never complete, but knows all groups.
     #[serde(skip_serializing_if = "is_default")]
-    pub knows_groups: bool,
-    pub hidden_groups: Option<String>,
+    pub(crate) knows_groups: bool,
+    pub(crate) hidden_groups: Option<String>,
     pub schemas: Option<String>,
-    pub newer_schemas: Option<String>,
-    pub newer_acls: Option<String>,
+    pub(crate) newer_schemas: Option<String>,
+    pub(crate) newer_acls: Option<String>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -145,17 +145,17 @@ pub struct Ending {
     pub reason: String,
     /// The topic's id, if the cluster has lost nothing and the topic is only no longer chosen.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub unchosen_id: Option<String>,
+    pub(crate) unchosen_id: Option<String>,
     /// How the source's history differs from this generation's, if that has ended it.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub divergence: Option<String>,
+    pub(crate) divergence: Option<String>,
     /// True if the whole cluster has vanished with it.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub is_last_copy: bool,
+    pub(crate) is_last_copy: bool,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub struct Manifest {
+pub(crate) struct Manifest {
     pub topic: String,
     pub id: Option<String>,
     /// Each generation has its own.
@@ -188,7 +188,7 @@ pub struct Partition {
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub struct GroupEntry {
+pub(crate) struct GroupEntry {
     pub is_share_group: bool,
     /// Each offset has its metadata.
     pub positions: BTreeMap<i32, (i64, String)>,
@@ -196,7 +196,7 @@ pub struct GroupEntry {
 
 /// At level 0 its object has records. At any other it is a list of pieces of the level below.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Piece {
+pub(crate) struct Piece {
     pub object: Object,
     pub level: u8,
     /// In the order of their partitions.
@@ -248,7 +248,7 @@ pub fn encode(document: &impl Serialize) -> CopyResult<String> {
     serde_json::to_string(document).map_err(|error| CopyError::Fatal(error.to_string().into()))
 }
 
-pub fn wrap(document: &impl Serialize) -> CopyResult<String> {
+pub(crate) fn wrap(document: &impl Serialize) -> CopyResult<String> {
     let content = encode(document)?;
     let hash = sha256(content.as_bytes());
     Ok(format!(
@@ -284,16 +284,16 @@ fn is_hex(text: &str, length: usize) -> bool {
     text.len() == length && text.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-pub fn checkpoint_key(number: u64) -> String {
+pub(crate) fn checkpoint_key(number: u64) -> String {
     format!("{CHECKPOINTS}{number:012}.json")
 }
 
-pub fn checkpoint_number(key: &str) -> Option<u64> {
+pub(crate) fn checkpoint_number(key: &str) -> Option<u64> {
     number_of(key.strip_prefix(CHECKPOINTS)?.strip_suffix(".json")?)
 }
 
 /// It lacks the topic's name, because some file systems do not tell `Orders` from `orders`.
-pub fn generation_folder(random: u64) -> String {
+pub(crate) fn generation_folder(random: u64) -> String {
     format!("{TOPICS}{random:016x}/")
 }
 
@@ -336,7 +336,7 @@ impl Catalog {
         manifests.map(|it| it.bytes).fold(0, usize::saturating_add)
     }
 
-    pub fn check_size(&self) -> CopyResult {
+    pub(crate) fn check_size(&self) -> CopyResult {
         if self.manifest_bytes() > MANIFESTS_BYTES_MAX {
             refuse!(
                 "The manifests of these topics have more than {} MiB, which is too much for one process.",
@@ -347,7 +347,7 @@ impl Catalog {
     }
 
     /// Fails above three quarters of a limit. The text has no present size, so that it is printed only once.
-    pub fn check_headroom(&self) -> CopyResult {
+    pub(crate) fn check_headroom(&self) -> CopyResult {
         let is_near = |bytes: usize, limit: usize| bytes > limit / 4 * 3;
         let mut topics = self.topics.iter();
         if let Some((name, _)) = topics.find(|(_, it)| is_near(it.manifest.bytes, DOCUMENT_BYTES_MAX)) {
@@ -369,11 +369,11 @@ impl Catalog {
 }
 
 impl CatalogEntry {
-    pub fn restorable(&self) -> &Object {
+    pub(crate) fn restorable(&self) -> &Object {
         self.previous.as_ref().unwrap_or(&self.manifest)
     }
 
-    pub fn manifests(&self) -> impl Iterator<Item = &Object> {
+    pub(crate) fn manifests(&self) -> impl Iterator<Item = &Object> {
         self.previous.iter().chain([&self.manifest])
     }
 }

@@ -63,7 +63,7 @@ impl Bucket for Locked {
     }
 }
 
-pub fn backup_in(bucket: impl Bucket) -> Backup {
+pub(crate) fn backup_in(bucket: impl Bucket) -> Backup {
     Backup {
         url: String::new(),
         bucket: Arc::new(bucket),

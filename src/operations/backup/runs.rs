@@ -25,13 +25,13 @@ pub struct Run {
 
 /// An object that is not uploaded yet.
 #[derive(Default)]
-pub struct Draft {
+pub(crate) struct Draft {
     pub bytes: Vec<u8>,
     pub spans: BTreeMap<usize, Span>,
 }
 
 impl Run {
-    pub fn of_gap(end: i64) -> Self {
+    pub(crate) fn of_gap(end: i64) -> Self {
         Self {
             batches: Bytes::new(),
             end,

@@ -9,7 +9,7 @@ use kavka_buckets::StoreError;
 use kavka_copying::{CopyError, CopyResult, refuse};
 use kavka_shell::time::iso;
 
-pub struct Timeline {
+pub(crate) struct Timeline {
     pub newest: Checkpoint,
     /// Those that count and exist, in rising order.
     pub numbers: Vec<u64>,

@@ -23,7 +23,7 @@ const WAVE_BYTES: usize = 8 << 20;
 const OBJECT_OVERHEAD: usize = 32 << 10;
 const SPAN_OVERHEAD: usize = 256;
 
-pub struct Walk<'a> {
+pub(crate) struct Walk<'a> {
     backup: &'a Backup,
     manifest: &'a Manifest,
     is_read: &'a dyn Fn(&Piece) -> bool,

@@ -38,7 +38,7 @@ pub struct Mirrors {
 pub struct MirrorSummary<'a> {
     pub name: &'a str,
     pub source_cluster_id: &'a str,
-    pub is_reversed: bool,
+    pub(crate) is_reversed: bool,
     pub state: Activity,
     pub topics: usize,
     pub stopped_topics: usize,

@@ -251,7 +251,7 @@ impl RegistryClient {
     }
 
     /// The token replaces the login.
-    pub fn with_bearer_token(mut self, token: &str) -> Self {
+    pub(crate) fn with_bearer_token(mut self, token: &str) -> Self {
         if let WayToRegistry::Remote { instances, .. } = &mut self.0 {
             for (_, remote) in instances {
                 remote.authorization = Some(format!("Bearer {token}"));

@@ -186,39 +186,56 @@ fn each_word_is_defined_once_and_in_a_map() {
     fail_with("words of our own", offences);
 }
 
-/// The compiler takes each public item of a crate for used. One whose name stands only once is not.
+/// The compiler takes each public item for used, so it finds dead code only among the others. A method of a
+/// type that is not public may be `pub`, because no other crate can reach it.
 #[test]
-fn public_items_are_used() {
+fn public_items_are_used_by_another_crate() {
+    fn words(text: &str) -> impl Iterator<Item = &str> {
+        text.split(|letter: char| !letter.is_alphanumeric() && letter != '_')
+    }
     let mut paths = Vec::new();
     for folder in ["src", "tests", "benches"] {
         rust_files(&root().join(folder), &mut paths);
     }
-    let text = String::from_iter(
-        paths
-            .iter()
-            .map(|path| code_of(&fs::read_to_string(path).unwrap())),
-    );
-    let is_outside_name = |letter: char| !letter.is_alphanumeric() && letter != '_';
-    let mut counts = HashMap::<&str, usize>::new();
-    for word in text.split(is_outside_name).filter(|word| !word.is_empty()) {
-        *counts.entry(word).or_default() += 1;
+    let mut crates = BTreeMap::<&Path, String>::new();
+    for path in &paths {
+        let is_crate = |folder: &&Path| folder.join("Cargo.toml").exists() || folder.ends_with("codegen");
+        let folder = path.ancestors().find(is_crate);
+        *crates.entry(folder.unwrap()).or_default() += &code_of(&fs::read_to_string(path).unwrap());
     }
-    let keywords = [
-        "", "async", "const", "enum", "fn", "static", "struct", "trait", "type",
-    ];
+    let mut users = HashMap::<&str, usize>::new();
+    for word in crates.values().flat_map(|code| BTreeSet::from_iter(words(code))) {
+        *users.entry(word).or_default() += 1;
+    }
+    // The root has `embedded`, which is for programs. No crate depends on the simulation or a build script.
+    let is_exempt = |folder: &Path| {
+        !folder.starts_with(root().join("src")) || folder.ends_with("sim") || folder.ends_with("codegen")
+    };
+    let keywords = ["async", "const", "fn", "static", "unsafe"];
     let mut offences = Vec::new();
-    for (name, text) in sources() {
-        for item in text
-            .lines()
-            .filter_map(|line| line.trim_start().strip_prefix("pub "))
-        {
-            let word = item.split(is_outside_name).find(|word| !keywords.contains(word));
-            if word.is_some_and(|word| counts[word] == 1) {
-                offences.push(format!("{name}: pub {item}"));
+    for (folder, code) in crates.iter().filter(|(folder, _)| !is_exempt(folder)) {
+        let after = |start| code.split(start).skip(1).filter_map(|rest| words(rest).next());
+        let private_types = BTreeSet::from_iter(
+            [") struct ", ") enum ", "\nstruct ", "\nenum "]
+                .into_iter()
+                .flat_map(after),
+        );
+        let mut is_reachable = true;
+        for line in code.lines() {
+            if line.starts_with("impl") || line == "}" {
+                is_reachable = !words(line).any(|word| private_types.contains(word));
+            }
+            let item = line.trim_start().strip_prefix("pub ").unwrap_or_default();
+            let name = words(item)
+                .find(|word| !keywords.contains(word))
+                .unwrap_or_default();
+            let is_for_macros = || code.contains(&format!("$crate::{name}"));
+            if is_reachable && words(item).next() != Some(name) && users[name] == 1 && !is_for_macros() {
+                offences.push(format!("{}: pub {item}", folder.display()));
             }
         }
     }
-    fail_with("dead code", offences);
+    fail_with("functions and constants that should be `pub(crate)`", offences);
 }
 
 #[test]

@@ -83,7 +83,7 @@ impl TlsClient {
     }
 
     /// Returns a client that trusts as these settings say, but shows none of their certificates.
-    pub fn without_certificate(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
+    pub(crate) fn without_certificate(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
         let mut stores = StoreSettings::new(settings)?.load(CLIENT_VERIFIES_PEERS)?;
         stores.keys.clear();
         Ok(Self {

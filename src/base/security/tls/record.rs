@@ -10,20 +10,20 @@ use aws_lc_rs::aead::{self, Aad, LessSafeKey, Nonce, UnboundKey};
 use rustls::AlertDescription;
 
 pub const HEADER_BYTES: usize = 5;
-pub const CONTENT_BYTES_MAX: usize = 16 * 1024;
+pub(crate) const CONTENT_BYTES_MAX: usize = 16 * 1024;
 /// TLS 1.3 lets encryption add at most 256 bytes to the content.
 pub const RECORD_BYTES_MAX: usize = HEADER_BYTES + CONTENT_BYTES_MAX + 256;
 const TAG_BYTES: usize = 16;
 const EXPLICIT_NONCE_BYTES: usize = 8;
 
 // The content types of records.
-pub const ALERT: u8 = 21;
-pub const HANDSHAKE: u8 = 22;
-pub const APPLICATION_DATA: u8 = 23;
+pub(crate) const ALERT: u8 = 21;
+pub(crate) const HANDSHAKE: u8 = 22;
+pub(crate) const APPLICATION_DATA: u8 = 23;
 
 // The types of handshake messages.
 const NEW_SESSION_TICKET: u8 = 4;
-pub const KEY_UPDATE: u8 = 24;
+pub(crate) const KEY_UPDATE: u8 = 24;
 
 // The descriptions of alerts.
 const CLOSE_NOTIFY: u8 = 0;
@@ -201,7 +201,7 @@ pub struct RecordReader {
     message: Vec<u8>,
     records_without_data: u32,
     /// The peer has asked this side to replace its key, too.
-    pub owes_key_update: bool,
+    pub(crate) owes_key_update: bool,
     /// Why no more records are read: `Ok` for the peer's close_notify, or `Err` for a fault.
     pub end: Option<Result<(), RecordError>>,
 }

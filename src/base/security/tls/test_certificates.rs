@@ -1,7 +1,7 @@
 //! Makes the keys and certificates of the unit tests.
 #![allow(clippy::unwrap_used)]
 
-use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair};
+use rcgen::{CertificateParams, DistinguishedName, DnType, Issuer, KeyPair};
 
 pub struct TestIdentity {
     params: CertificateParams,
@@ -9,8 +9,9 @@ pub struct TestIdentity {
     pub certificate: rcgen::Certificate,
 }
 
-pub fn as_authority(params: &mut CertificateParams) {
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+#[cfg(test)]
+pub(crate) fn as_authority(params: &mut CertificateParams) {
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
 }
 
 pub fn issue(

@@ -6,7 +6,7 @@ pub fn partition_for(key: &str, partition_count: i32) -> i32 {
 }
 
 /// Java's `String.hashCode`.
-pub fn java_hash_code(text: &str) -> i32 {
+pub(crate) fn java_hash_code(text: &str) -> i32 {
     kavka_config::java::java_order::java_hash(text).cast_signed()
 }
 

@@ -11,7 +11,7 @@ use super::partition_for::partition_for;
 use kavka_metadata::{MetadataCache, MetadataImage};
 use kavka_telemetry::error;
 
-pub struct CoordinatorPartitions {
+pub(crate) struct CoordinatorPartitions {
     topic: &'static str,
     /// Is used until the topic exists.
     configured: i32,

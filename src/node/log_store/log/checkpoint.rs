@@ -18,10 +18,10 @@ use super::leader_epoch_cache::EpochEntry;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::ids::uuid_text;
 
-pub const RECOVERY_POINT_CHECKPOINT: &str = "recovery-point-offset-checkpoint";
-pub const HIGH_WATERMARK_CHECKPOINT: &str = "replication-offset-checkpoint";
-pub const LOG_START_OFFSET_CHECKPOINT: &str = "log-start-offset-checkpoint";
-pub const CLEANER_CHECKPOINT: &str = "cleaner-offset-checkpoint";
+pub(crate) const RECOVERY_POINT_CHECKPOINT: &str = "recovery-point-offset-checkpoint";
+pub(crate) const HIGH_WATERMARK_CHECKPOINT: &str = "replication-offset-checkpoint";
+pub(crate) const LOG_START_OFFSET_CHECKPOINT: &str = "log-start-offset-checkpoint";
+pub(crate) const CLEANER_CHECKPOINT: &str = "cleaner-offset-checkpoint";
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 pub const PARTITION_METADATA: &str = "partition.metadata";
 pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
@@ -122,7 +122,7 @@ fn offset_lines(offsets: &PartitionOffsets) -> String {
     String::from_iter(lines.map(|(tp, offset)| format!("{} {} {offset}\n", tp.topic, tp.partition)))
 }
 
-pub fn format_offsets(name: &str, offsets: &PartitionOffsets) -> String {
+pub(crate) fn format_offsets(name: &str, offsets: &PartitionOffsets) -> String {
     if offsets.is_empty() {
         return format!("{CURRENT_VERSION}\n0\n");
     }
@@ -191,12 +191,12 @@ pub fn parse_partition_metadata(text: &str) -> Result<Option<Uuid>, CheckpointEr
     }
 }
 
-pub fn format_clean_shutdown(broker_epoch: i64) -> String {
+pub(crate) fn format_clean_shutdown(broker_epoch: i64) -> String {
     format!("{{\"version\":{CURRENT_VERSION},\"brokerEpoch\":{broker_epoch}}}")
 }
 
 /// Returns the broker epoch, or -1 if the file has none. Older versions of Kafka leave the file empty.
-pub fn parse_clean_shutdown(text: &str) -> i64 {
+pub(crate) fn parse_clean_shutdown(text: &str) -> i64 {
     serde_json::from_str::<serde_json::Value>(text)
         .ok()
         .and_then(|json| json.get("brokerEpoch").and_then(serde_json::Value::as_i64))

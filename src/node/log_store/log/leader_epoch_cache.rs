@@ -8,10 +8,10 @@ pub struct EpochEntry {
     pub start_offset: i64,
 }
 
-pub const UNDEFINED_EPOCH: i32 = -1;
+pub(crate) const UNDEFINED_EPOCH: i32 = -1;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct LeaderEpochCache {
+pub(crate) struct LeaderEpochCache {
     entries: Vec<EpochEntry>,
 }
 
@@ -120,10 +120,6 @@ impl LeaderEpochCache {
             !cfg!(any(test, feature = "testing")) || self.entries.is_sorted_by(rises),
             "epochs and their start offsets must rise: {self:?}"
         );
-    }
-
-    pub fn clear(&mut self) {
-        self.entries.clear();
     }
 }
 

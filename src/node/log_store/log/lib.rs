@@ -73,7 +73,7 @@ pub use segment::times::is_misdated;
 pub use segment::transaction_index::AbortedTxn;
 pub use types::{
     AbortedTransaction, AppendOrigin, FetchDataInfo, FetchIsolation, LogAppendInfo, LogOffsetMetadata,
-    ProducerStateSummary, TimestampAndOffset, UNKNOWN_FILE_POSITION,
+    ProducerStateSummary, TimestampAndOffset,
 };
 pub use unified_log::append::ValidatedAppend;
 pub use unified_log::copy::{SegmentCopy, SegmentIndexes};

@@ -26,7 +26,7 @@ pub enum FetchIsolation {
     TxnCommitted,
 }
 
-pub const UNKNOWN_FILE_POSITION: i64 = -1;
+pub(crate) const UNKNOWN_FILE_POSITION: i64 = -1;
 
 /// An offset and the position of its batch on disk. Two of them tell how many bytes lie between.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

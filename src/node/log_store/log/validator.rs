@@ -62,11 +62,11 @@ pub struct ValidatedRecords {
     pub header: BatchHeader,
     pub max_timestamp: i64,
     /// The batch's last offset, which the time index uses, or -1 if it has no timestamp.
-    pub shallow_offset_of_max_timestamp: i64,
+    pub(crate) shallow_offset_of_max_timestamp: i64,
     /// The append time where the topic's timestamps are LogAppendTime, else -1.
     pub log_append_time_ms: i64,
     /// True if the batch was rebuilt with another codec.
-    pub rewritten: bool,
+    pub(crate) rewritten: bool,
 }
 
 impl ValidatedRecords {
@@ -75,7 +75,7 @@ impl ValidatedRecords {
     }
 
     /// Moves the batch to other offsets. Its checksum does not cover them.
-    pub fn assign_first_offset(&mut self, first_offset: i64) {
+    pub(crate) fn assign_first_offset(&mut self, first_offset: i64) {
         // Each record takes one offset. The base offset is set so that the header gives this last offset.
         let last_offset = first_offset + i64::from(self.header.records_count) - 1;
         self.header.base_offset = last_offset.wrapping_sub(i64::from(self.header.last_offset_delta));

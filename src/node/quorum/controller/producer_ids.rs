@@ -5,7 +5,7 @@ use kavka_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsRe
 use kavka_protocol::records::metadata::ProducerIdsRecord;
 use kavka_protocol::{ApiError, ErrorCode};
 
-pub const PRODUCER_ID_BLOCK_SIZE: i32 = 1000;
+pub(crate) const PRODUCER_ID_BLOCK_SIZE: i32 = 1000;
 
 impl ControllerState {
     pub fn allocate_producer_ids(

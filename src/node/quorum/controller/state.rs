@@ -23,7 +23,7 @@ use kavka_raft::CommittedBatch;
 use kavka_telemetry::error;
 
 /// Kafka's limit on the records of one atomic batch.
-pub const MAX_RECORDS_PER_BATCH: usize = 10_000;
+pub(crate) const MAX_RECORDS_PER_BATCH: usize = 10_000;
 
 #[derive(Debug, Clone)]
 pub struct ControllerStateConfig {
@@ -39,7 +39,7 @@ pub struct Inputs<'a> {
     /// The time on the monotonic clock.
     pub now_ms: MonotonicMs,
     /// The offset that the first record of this decision will have.
-    pub next_write_offset: i64,
+    pub(crate) next_write_offset: i64,
     pub kraft_version: i16,
     /// Takes `(level, validate_only)`, and asks raft to raise `kraft.version` to that level.
     pub upgrade_kraft_version: &'a dyn Fn(i16, bool) -> Result<(), ApiError>,
@@ -51,9 +51,9 @@ pub struct Inputs<'a> {
 pub struct ControllerResult<T> {
     pub records: Vec<VersionedRecord>,
     /// If this is false, the records may be split into several batches.
-    pub is_atomic: bool,
+    pub(crate) is_atomic: bool,
     pub response: T,
-    pub effects: Vec<ControllerEffect>,
+    pub(crate) effects: Vec<ControllerEffect>,
 }
 
 impl<T> ControllerResult<T> {
@@ -74,7 +74,7 @@ impl<T> ControllerResult<T> {
         }
     }
 
-    pub fn with_effects(mut self, effects: Vec<ControllerEffect>) -> Self {
+    pub(crate) fn with_effects(mut self, effects: Vec<ControllerEffect>) -> Self {
         self.effects = effects;
         self
     }
@@ -99,7 +99,7 @@ impl<T> ControllerResult<T> {
         }
     }
 
-    pub fn without_records(mut self) -> Self {
+    pub(crate) fn without_records(mut self) -> Self {
         self.records.clear();
         self
     }
@@ -107,7 +107,7 @@ impl<T> ControllerResult<T> {
 
 /// A change of the heartbeat state. It is applied once raft has accepted the decision's records.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ControllerEffect {
+pub(crate) enum ControllerEffect {
     Register {
         broker_id: i32,
         fenced: bool,
@@ -207,7 +207,7 @@ impl ControllerState {
         }
     }
 
-    pub fn colliding_names(&self) -> &CollidingNames {
+    pub(crate) fn colliding_names(&self) -> &CollidingNames {
         &self.latest.colliding_names
     }
 
@@ -216,7 +216,7 @@ impl ControllerState {
         self.latest_offset
     }
 
-    pub fn has_uncommitted_records(&self) -> bool {
+    pub(crate) fn has_uncommitted_records(&self) -> bool {
         !self.uncommitted.is_empty()
     }
 
@@ -225,14 +225,14 @@ impl ControllerState {
     }
 
     /// The first offset of the open metadata transaction, if there is one.
-    pub fn transaction_start_offset(&self) -> Option<i64> {
+    pub(crate) fn transaction_start_offset(&self) -> Option<i64> {
         self.latest
             .transaction
             .as_ref()
             .map(|transaction| transaction.start_offset)
     }
 
-    pub fn register_broker_record_offset(&self, broker_id: i32) -> Option<i64> {
+    pub(crate) fn register_broker_record_offset(&self, broker_id: i32) -> Option<i64> {
         self.latest.register_offsets.get(&broker_id).copied()
     }
 
@@ -245,11 +245,11 @@ impl ControllerState {
     }
 
     /// The configuration that the node was started with.
-    pub fn static_config(&self) -> &KafkaConfig {
+    pub(crate) fn static_config(&self) -> &KafkaConfig {
         &self.config.config
     }
 
-    pub fn effective_config(&self) -> &Arc<KafkaConfig> {
+    pub(crate) fn effective_config(&self) -> &Arc<KafkaConfig> {
         &self.latest.effective_config
     }
 
@@ -258,7 +258,7 @@ impl ControllerState {
     }
 
     /// Makes this controller active. Every unfenced broker gets a full session timeout to report.
-    pub fn activate(&mut self, now_ms: MonotonicMs) {
+    pub(crate) fn activate(&mut self, now_ms: MonotonicMs) {
         let session_timeout_ms = i64::from(self.config.config.broker_session_timeout_ms);
         let mut heartbeats = Heartbeats::new(session_timeout_ms);
         for broker in self.latest.image.cluster.brokers.values() {
@@ -272,7 +272,7 @@ impl ControllerState {
     }
 
     /// Makes this controller a standby and drops the records that are not committed.
-    pub fn deactivate(&mut self) {
+    pub(crate) fn deactivate(&mut self) {
         self.heartbeats = None;
         self.log_reports = LogReports::default();
         self.uncommitted.clear();
@@ -310,7 +310,7 @@ impl ControllerState {
     }
 
     /// Applies committed batches on a standby.
-    pub fn replay_committed(&mut self, batches: &[CommittedBatch]) -> Result<(), ReplayError> {
+    pub(crate) fn replay_committed(&mut self, batches: &[CommittedBatch]) -> Result<(), ReplayError> {
         if let Some(last) = batches.last() {
             let records = batches
                 .iter()
@@ -323,7 +323,7 @@ impl ControllerState {
     }
 
     /// Replaces the whole state by a snapshot's image.
-    pub fn load_snapshot(&mut self, image: MetadataImage) {
+    pub(crate) fn load_snapshot(&mut self, image: MetadataImage) {
         let offset = image.offset();
         self.uncommitted.clear();
         self.advance(Replayed {
@@ -417,7 +417,7 @@ impl ControllerState {
     }
 
     /// `end_offset` is the last offset that has been written, including the decision's own records.
-    pub fn apply_effects(&mut self, effects: Vec<ControllerEffect>, end_offset: i64) {
+    pub(crate) fn apply_effects(&mut self, effects: Vec<ControllerEffect>, end_offset: i64) {
         let Some(heartbeats) = &mut self.heartbeats else {
             return;
         };

@@ -16,18 +16,21 @@ use kavka_metadata::partition::PartitionRegistration;
 use kavka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
+#[cfg(test)]
 use kavka_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use kavka_protocol::messages::broker_registration_request::Feature;
-use kavka_protocol::messages::create_topics_request::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
-};
+#[cfg(test)]
+use kavka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
+use kavka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kavka_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionRequest, BrokerHeartbeatRequest,
     BrokerHeartbeatResponse, BrokerId, BrokerRegistrationRequest, CreateTopicsRequest, CreateTopicsResponse,
     TopicName,
 };
 use kavka_protocol::records::VersionedRecord;
-use kavka_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord};
+use kavka_protocol::records::metadata::FeatureLevelRecord;
+#[cfg(test)]
+use kavka_protocol::records::metadata::MetadataRecord;
 use kavka_protocol::{ApiError, StrBytes};
 
 pub const CLUSTER_ID: &str = "test-cluster";
@@ -89,7 +92,7 @@ pub fn registration(broker_id: i32, incarnation: u128) -> BrokerRegistrationRequ
 
 impl ControllerState {
     /// Applies a batch as if raft had accepted it, but does not commit it.
-    pub fn replay_written(
+    pub(crate) fn replay_written(
         &mut self,
         base_offset: i64,
         records: &[VersionedRecord],
@@ -188,7 +191,7 @@ impl Fixture {
         self.register_with_records(request).map(|(_, epoch)| epoch)
     }
 
-    pub fn register_with_records(
+    pub(crate) fn register_with_records(
         &mut self,
         request: &BrokerRegistrationRequest,
     ) -> Result<(Vec<VersionedRecord>, i64), ApiError> {
@@ -216,14 +219,15 @@ impl Fixture {
         }
     }
 
-    pub fn unfence(&mut self, broker_id: i32) -> Vec<VersionedRecord> {
+    pub(crate) fn unfence(&mut self, broker_id: i32) -> Vec<VersionedRecord> {
         let (records, response) = self.heartbeat(self.heartbeat_request(broker_id)).unwrap();
         assert!(!response.is_fenced);
         records
     }
 
     /// Fences as an ended session does.
-    pub fn fence(&mut self, broker_id: i32) -> Vec<VersionedRecord> {
+    #[cfg(test)]
+    pub(crate) fn fence(&mut self, broker_id: i32) -> Vec<VersionedRecord> {
         let epoch = self.state.image().cluster.broker_epoch(broker_id).unwrap();
         let (records, ()) = self
             .run(|state, _, _| Ok(state.fence_stale_broker(broker_id, epoch)))
@@ -231,7 +235,11 @@ impl Fixture {
         records
     }
 
-    pub fn want_shut_down(&mut self, broker_id: i32) -> (Vec<VersionedRecord>, BrokerHeartbeatResponse) {
+    #[cfg(test)]
+    pub(crate) fn want_shut_down(
+        &mut self,
+        broker_id: i32,
+    ) -> (Vec<VersionedRecord>, BrokerHeartbeatResponse) {
         let request = BrokerHeartbeatRequest {
             want_shut_down: true,
             ..self.heartbeat_request(broker_id)
@@ -293,7 +301,8 @@ pub fn names(records: &[VersionedRecord]) -> Vec<(&'static str, i16)> {
         .collect()
 }
 
-pub fn partition_changes(
+#[cfg(test)]
+pub(crate) fn partition_changes(
     records: &[VersionedRecord],
 ) -> Vec<&kavka_protocol::records::metadata::PartitionChangeRecord> {
     records
@@ -306,7 +315,8 @@ pub fn partition_changes(
 }
 
 /// A topic with one partition on these replicas. With a manual assignment, both counts must be -1.
-pub fn assigned_topic(name: &str, replicas: &[i32]) -> CreatableTopic {
+#[cfg(test)]
+pub(crate) fn assigned_topic(name: &str, replicas: &[i32]) -> CreatableTopic {
     let assignment = CreatableReplicaAssignment::default().with_broker_ids(broker_ids(replicas));
     topic(name, -1, -1).with_assignments(vec![assignment])
 }
@@ -328,7 +338,8 @@ pub fn reassignment(name: &str, index: i32, target: Option<&[i32]>) -> AlterPart
 
 impl Fixture {
     /// Brokers 1 to 5, and the topic `t` with one partition on 1, 2 and 3 and `min.insync.replicas=2`.
-    pub fn with_replicated_topic() -> Self {
+    #[cfg(test)]
+    pub(crate) fn with_replicated_topic() -> Self {
         let mut fixture = Self::with_brokers(5);
         let topic = with_config(assigned_topic("t", &[1, 2, 3]), "min.insync.replicas", Some("2"));
         fixture.create(&create_request(vec![topic])).unwrap();
@@ -336,7 +347,8 @@ impl Fixture {
     }
 
     /// The request of a leader that knows all current epochs.
-    pub fn isr_request(&self, name: &str, index: i32, isr: &[i32]) -> AlterPartitionRequest {
+    #[cfg(test)]
+    pub(crate) fn isr_request(&self, name: &str, index: i32, isr: &[i32]) -> AlterPartitionRequest {
         let (image, partition) = (self.state.image(), self.partition(name, index));
         let epoch_of = |id| image.cluster.broker_epoch(id).unwrap_or(-1);
         let member = |id: &i32| {
@@ -365,13 +377,15 @@ impl Fixture {
     }
 
     /// Asks for this ISR for partition 0 of the topic `t`, and returns the error code.
-    pub fn set_isr(&mut self, isr: &[i32]) -> i16 {
+    #[cfg(test)]
+    pub(crate) fn set_isr(&mut self, isr: &[i32]) -> i16 {
         self.alter_partition(&self.isr_request("t", 0, isr))
     }
 }
 
 /// The registration of a kavka broker, which is signed. Each process of a broker needs another `start`.
-pub fn kavka_registration(broker_id: i32, start: u128) -> BrokerRegistrationRequest {
+#[cfg(test)]
+pub(crate) fn kavka_registration(broker_id: i32, start: u128) -> BrokerRegistrationRequest {
     // Signing clears the lowest bit, so `start` is shifted past it.
     let incarnation = kavka_metadata::lifecycle::incarnation::signed(Uuid::from_u128(start << 1));
     registration(broker_id, incarnation.as_u128())
@@ -379,14 +393,16 @@ pub fn kavka_registration(broker_id: i32, start: u128) -> BrokerRegistrationRequ
 
 impl Fixture {
     /// Registers a new process that claims no clean shutdown, and unfences it.
-    pub fn start_kavka_broker(&mut self, broker_id: i32) {
+    #[cfg(test)]
+    pub(crate) fn start_kavka_broker(&mut self, broker_id: i32) {
         let start = self.next_offset().unsigned_abs().into();
         self.register(&kavka_registration(broker_id, start)).unwrap();
         self.unfence(broker_id);
     }
 
     /// The broker's id and its current epoch.
-    pub fn key_of(&self, broker_id: i32) -> (i32, i64) {
+    #[cfg(test)]
+    pub(crate) fn key_of(&self, broker_id: i32) -> (i32, i64) {
         (
             broker_id,
             self.state.image().cluster.broker_epoch(broker_id).unwrap(),

@@ -11,7 +11,7 @@ use kavka_protocol::records::metadata::MetadataRecord;
 use kavka_raft::CommittedBatch;
 
 #[derive(Debug)]
-pub struct Publication {
+pub(crate) struct Publication {
     pub delta: MetadataDelta,
     pub image: Arc<MetadataImage>,
     pub size_in_bytes: usize,
@@ -19,13 +19,13 @@ pub struct Publication {
 
 /// A record that could not be applied.
 #[derive(Debug)]
-pub struct LoadFault {
+pub(crate) struct LoadFault {
     pub offset: i64,
     pub error: ReplayError,
 }
 
 #[derive(Debug)]
-pub struct BatchLoader {
+pub(crate) struct BatchLoader {
     image: Arc<MetadataImage>,
     delta: MetadataDelta,
     is_in_transaction: bool,

@@ -34,7 +34,7 @@ macro_rules! record_lists {
         mod $module {
             use super::*;
 
-            pub fn read_listeners(endpoints: &[$endpoint]) -> Vec<Endpoint> {
+            pub(super) fn read_listeners(endpoints: &[$endpoint]) -> Vec<Endpoint> {
                 let read = |endpoint: &$endpoint| Endpoint {
                     name: Arc::from(endpoint.name.as_str()),
                     host: Arc::from(endpoint.host.as_str()),
@@ -44,7 +44,7 @@ macro_rules! record_lists {
                 endpoints.iter().map(read).collect()
             }
 
-            pub fn write_listeners(listeners: &[Endpoint]) -> Vec<$endpoint> {
+            pub(super) fn write_listeners(listeners: &[Endpoint]) -> Vec<$endpoint> {
                 let write = |endpoint: &Endpoint| $endpoint {
                     name: StrBytes::from_string(endpoint.name.to_string()),
                     host: StrBytes::from_string(endpoint.host.to_string()),
@@ -55,7 +55,7 @@ macro_rules! record_lists {
                 listeners.iter().map(write).collect()
             }
 
-            pub fn read_features(features: &[$feature]) -> BTreeMap<String, VersionRange> {
+            pub(super) fn read_features(features: &[$feature]) -> BTreeMap<String, VersionRange> {
                 let read = |feature: &$feature| {
                     let (min, max) = (feature.min_supported_version, feature.max_supported_version);
                     (feature.name.to_string(), VersionRange { min, max })
@@ -63,7 +63,7 @@ macro_rules! record_lists {
                 features.iter().map(read).collect_by_insert()
             }
 
-            pub fn write_features(features: &BTreeMap<String, VersionRange>) -> Vec<$feature> {
+            pub(super) fn write_features(features: &BTreeMap<String, VersionRange>) -> Vec<$feature> {
                 let write = |(name, range): (&String, &VersionRange)| $feature {
                     name: StrBytes::from_string(name.clone()),
                     min_supported_version: range.min,
@@ -222,7 +222,7 @@ impl BrokerRegistration {
 }
 
 /// Sorts as Java does, which compares both halves of an id as signed numbers.
-pub fn sorted_directories(directories: &[Uuid]) -> Vec<Uuid> {
+pub(crate) fn sorted_directories(directories: &[Uuid]) -> Vec<Uuid> {
     let mut sorted = directories.to_vec();
     sorted.stable_sort_by_key(|id| {
         let (most, least) = id.as_u64_pair();

@@ -367,7 +367,7 @@ impl MetadataDelta {
     }
 
     /// A delta from nothing to `image`, for publishers that join late.
-    pub fn from_nothing_to(image: &MetadataImage) -> Self {
+    pub(crate) fn from_nothing_to(image: &MetadataImage) -> Self {
         let mut delta = Self::new(Arc::new(MetadataImage::empty()));
         delta.next = image.clone();
         for topic in image.topics.iter() {

@@ -19,7 +19,7 @@
 //! *summary* has the defaults of topics that its file sets.
 
 pub mod acls;
-pub mod batch_loader;
+pub(crate) mod batch_loader;
 mod cache;
 pub mod client_quotas;
 mod cluster;

@@ -83,7 +83,7 @@ pub struct MetadataLoaderConfig {
     pub on_fatal: Box<dyn Fn(&str) + Send>,
 }
 
-pub enum LoaderEvent {
+pub(crate) enum LoaderEvent {
     Commit(Vec<CommittedBatch>),
     Snapshot(SnapshotContents),
     LeaderChange(LeaderAndEpoch),
@@ -271,7 +271,7 @@ impl Worker for LoaderThread {
 }
 
 /// The loader without its thread.
-pub struct LoaderWorker {
+pub(crate) struct LoaderWorker {
     config: MetadataLoaderConfig,
     raft: Arc<dyn LoaderLog>,
     clock: Arc<dyn Clock>,

@@ -115,7 +115,7 @@ impl PartitionRegistration {
         !self.has_leader() && self.elr.is_empty() && !is_isr_trusted
     }
 
-    pub fn preferred_replica(&self) -> i32 {
+    pub(crate) fn preferred_replica(&self) -> i32 {
         self.replicas.first().copied().unwrap_or(NO_LEADER)
     }
 
@@ -216,7 +216,7 @@ impl PartitionRegistration {
     }
 
     /// Applies a ClearElr record. Returns `None` if there is nothing to clear.
-    pub fn without_elr(&self) -> Option<Self> {
+    pub(crate) fn without_elr(&self) -> Option<Self> {
         if self.elr.is_empty() && self.last_known_elr.is_empty() {
             return None;
         }

@@ -40,9 +40,9 @@ pub use network::wire::metadata_topic_name;
 pub use runtime::client::RaftClient;
 pub use runtime::driver::RaftDriver;
 pub use runtime::status::QuorumContact;
+pub(crate) use types::{BOOTSTRAP_SNAPSHOT_ID, MAX_KRAFT_VERSION, MIN_KRAFT_VERSION};
 pub use types::{
-    BOOTSTRAP_SNAPSHOT_ID, CLUSTER_METADATA_TOPIC_ID, CLUSTER_METADATA_TOPIC_NAME, LeaderAndEpoch,
-    MAX_KRAFT_VERSION, MIN_KRAFT_VERSION, OffsetAndEpoch, RaftEndpoint,
+    CLUSTER_METADATA_TOPIC_ID, CLUSTER_METADATA_TOPIC_NAME, LeaderAndEpoch, OffsetAndEpoch, RaftEndpoint,
 };
 
 pub use kavka_protocol::records::metadata::MetadataRecord;

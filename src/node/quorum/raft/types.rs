@@ -68,11 +68,11 @@ impl fmt::Display for OffsetAndEpoch {
 }
 
 /// The id of the bootstrap checkpoint, which is never replicated.
-pub const BOOTSTRAP_SNAPSHOT_ID: OffsetAndEpoch = OffsetAndEpoch::new(0, 0);
+pub(crate) const BOOTSTRAP_SNAPSHOT_ID: OffsetAndEpoch = OffsetAndEpoch::new(0, 0);
 
 /// The range of `kraft.version` that this node supports.
-pub const MIN_KRAFT_VERSION: i16 = 0;
-pub const MAX_KRAFT_VERSION: i16 = 1;
+pub(crate) const MIN_KRAFT_VERSION: i16 = 0;
+pub(crate) const MAX_KRAFT_VERSION: i16 = 1;
 
 /// Where a node listens, under a listener's name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -30,12 +30,12 @@ const DEFAULT_SESSION_TIMEOUT_MS: i64 = 9_000;
 
 #[derive(Debug, Clone)]
 pub struct ReplicationConfig {
-    pub fetcher: FetcherConfig,
+    pub(crate) fetcher: FetcherConfig,
     /// `num.replica.fetchers` at the start.
-    pub fetchers_per_leader: i32,
+    pub(crate) fetchers_per_leader: i32,
     /// Consumers are sent to a follower in their rack (`replica.selector.class`).
-    pub has_follower_reads: bool,
-    pub throttle_window_ms: i64,
+    pub(crate) has_follower_reads: bool,
+    pub(crate) throttle_window_ms: i64,
 }
 
 impl From<&KafkaConfig> for ReplicationConfig {

@@ -44,7 +44,7 @@ pub fn log_error(error: &LogError) -> ErrorCode {
     }
 }
 
-pub fn validation_error(error: &ValidationError) -> ErrorCode {
+pub(crate) fn validation_error(error: &ValidationError) -> ErrorCode {
     match error {
         ValidationError::CorruptRecord(_) => ErrorCode::CorruptMessage,
         ValidationError::InvalidRecord { .. } => ErrorCode::InvalidRecord,

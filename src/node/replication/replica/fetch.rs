@@ -58,7 +58,7 @@ impl DivergingEpoch {
     /// `own` is the follower's largest epoch up to `self.epoch`, with its end offset.
     ///
     /// The high watermark plays no part: a follower's lags behind, and records above it may be committed.
-    pub fn truncation_offset(self, own: Option<(i32, i64)>) -> i64 {
+    pub(crate) fn truncation_offset(self, own: Option<(i32, i64)>) -> i64 {
         match own {
             Some((epoch, own_end)) if epoch == self.epoch => own_end.min(self.end_offset),
             // The follower lacks that epoch. It drops the later ones, and its next fetch checks the rest.
@@ -85,7 +85,7 @@ pub struct FetchPartitionData {
 }
 
 impl FetchPartitionData {
-    pub const INVALID_OFFSET: i64 = -1;
+    pub(crate) const INVALID_OFFSET: i64 = -1;
 
     pub fn failed(error: ReplicaError) -> Self {
         Self {

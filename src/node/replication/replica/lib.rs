@@ -62,8 +62,9 @@ pub use producer_ids::{
     ControllerProducerIdAllocator, ProducerIdAllocator, ProducerIdBlock, ProducerIdManager,
 };
 pub use replication::ClusterLinks;
+pub use sessions::idle_partitions::FetchSender;
+pub(crate) use sessions::idle_partitions::IdlePartitions;
 pub(crate) use sessions::idle_partitions::SessionFetch;
-pub use sessions::idle_partitions::{FetchSender, IdlePartitions};
 pub use sessions::open_fetch::OpenFetch;
 
 use std::fmt;

@@ -26,9 +26,9 @@ use kavka_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, 
 use kavka_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, PartitionChangeRecord};
 use kavka_protocol::special_timestamps::LATEST;
 
-pub const BROKER_EPOCH: i64 = 7;
+pub(crate) const BROKER_EPOCH: i64 = 7;
 
-pub struct Brokers {
+pub(crate) struct Brokers {
     fixtures: [Fixture; 3],
     pub clock: Arc<TestClock>,
     metadata_log: Mutex<Vec<MetadataRecord>>,
@@ -202,7 +202,7 @@ impl Brokers {
 }
 
 /// Answers a follower's fetch at once and grants no session.
-pub fn serve_fetch(leader: &ReplicaManager, request: &FetchRequest) -> FetchResponse {
+pub(crate) fn serve_fetch(leader: &ReplicaManager, request: &FetchRequest) -> FetchResponse {
     let params = FetchParams {
         replica_epoch: request.replica_state.replica_epoch,
         ..follower(request.replica_state.replica_id.0, 0)
@@ -260,7 +260,10 @@ pub fn partition_data(read: &FetchPartitionData) -> PartitionData {
     data.with_records(Some(bytes.collect()))
 }
 
-pub fn serve_list_offsets(leader: &ReplicaManager, request: &ListOffsetsRequest) -> ListOffsetsResponse {
+pub(crate) fn serve_list_offsets(
+    leader: &ReplicaManager,
+    request: &ListOffsetsRequest,
+) -> ListOffsetsResponse {
     let mut response = ListOffsetsResponse::default();
     for topic in &request.topics {
         let mut listed = ListOffsetsTopicResponse::default();

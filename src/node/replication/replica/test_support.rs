@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use bytes::Bytes;
 use uuid::Uuid;
 
-use crate::{
-    FetchParams, FetchPartition, ReplicaManager, ReplicaManagerConfig, TopicIdPartition, TopicLogConfig,
-};
+#[cfg(test)]
+use crate::FetchPartition;
+use crate::{FetchParams, ReplicaManager, ReplicaManagerConfig, TopicIdPartition, TopicLogConfig};
 use kavka_concepts::TopicPartition;
 use kavka_config::LogConfig;
 use kavka_io::clock::{Clock, MonotonicMs};
@@ -43,7 +43,8 @@ impl TestClock {
     }
 
     /// Moves only the wall clock. As on a node, nothing expires by that.
-    pub fn jump(&self, ms: i64) {
+    #[cfg(test)]
+    pub(crate) fn jump(&self, ms: i64) {
         self.jumped_ms.fetch_add(ms, Ordering::SeqCst);
     }
 }
@@ -107,7 +108,7 @@ impl Fixture {
     }
 
     /// With these log directories; their ids are `directory_id(0)` and so on.
-    pub fn on_dirs(disk: Arc<SimDisk>, clock: Arc<TestClock>, dirs: &[&str]) -> Self {
+    pub(crate) fn on_dirs(disk: Arc<SimDisk>, clock: Arc<TestClock>, dirs: &[&str]) -> Self {
         Self::of_node(NODE, disk, clock, dirs)
     }
 
@@ -149,7 +150,8 @@ impl Fixture {
 
     /// Shuts the node down cleanly, in broker epoch 1, and returns what `Fixture::on` needs to start it
     /// again.
-    pub fn stopped(self) -> (Arc<SimDisk>, Arc<TestClock>) {
+    #[cfg(test)]
+    pub(crate) fn stopped(self) -> (Arc<SimDisk>, Arc<TestClock>) {
         self.manager.shutdown();
         self.manager.log_manager().shutdown(1).unwrap();
         (self.disk, self.clock)
@@ -222,7 +224,7 @@ fn topic_log_config() -> TopicLogConfig {
     })
 }
 
-pub fn publish_to(manager: &ReplicaManager, records: &[MetadataRecord]) {
+pub(crate) fn publish_to(manager: &ReplicaManager, records: &[MetadataRecord]) {
     let mut delta = MetadataDelta::new(manager.metadata.image());
     for record in records {
         delta.replay(record).unwrap();
@@ -329,7 +331,8 @@ pub fn follower(replica_id: i32, max_wait_ms: u64) -> FetchParams {
     }
 }
 
-pub fn fetch_from(topic: &str, fetch_offset: i64) -> (TopicIdPartition, FetchPartition) {
+#[cfg(test)]
+pub(crate) fn fetch_from(topic: &str, fetch_offset: i64) -> (TopicIdPartition, FetchPartition) {
     let request = FetchPartition {
         fetch_offset,
         log_start_offset: -1,

@@ -8,7 +8,7 @@ use kavka_io::clock::MonotonicMs;
 const USUAL_CREDIT_MS: i64 = 1_000;
 
 #[derive(Debug)]
-pub struct ReplicationThrottle {
+pub(crate) struct ReplicationThrottle {
     bytes_per_second: Option<u64>,
     /// Traffic is forgotten after this time. In-sync replicas could build up an endless pause otherwise.
     window_ms: i64,

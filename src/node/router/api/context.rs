@@ -94,7 +94,7 @@ const PUBLISHED_WAIT_MAX: Duration = Duration::from_secs(5);
 impl Broker {
     /// Waits until this node has acted on all metadata that is committed now. Kafka does not wait, so a
     /// client that uses a new topic at once must retry. On a single node, this wait spares the retry.
-    pub async fn wait_until_published(&self) {
+    pub(crate) async fn wait_until_published(&self) {
         let Some(high_watermark) = self.raft.high_watermark() else {
             return;
         };
@@ -269,13 +269,13 @@ pub struct RequestContext {
     /// The version of the body. It is 0 for an ApiVersions request whose `requested_version` is too new.
     pub api_version: i16,
     /// The version that the header named.
-    pub requested_version: i16,
+    pub(crate) requested_version: i16,
     pub correlation_id: i32,
     pub client_id: Option<StrBytes>,
     /// The principal of the connection, or the one that the Envelope names.
     pub principal: Principal,
     /// The peer of the connection, or the address that the Envelope names.
-    pub client_address: IpAddr,
+    pub(crate) client_address: IpAddr,
     /// The request came in an Envelope from another broker.
     pub is_forwarded: bool,
     /// The wall clock when the request arrived.
@@ -371,7 +371,7 @@ impl RequestContext {
             .ok_or(ErrorCode::NotController.into())
     }
 
-    pub fn for_controller(&self, timeout_ms: i32) -> ControllerContext {
+    pub(crate) fn for_controller(&self, timeout_ms: i32) -> ControllerContext {
         ControllerContext {
             api_version: self.api_version,
             mutation_quota: self.mutation_quota(),
@@ -412,12 +412,12 @@ impl RequestContext {
         Some(self.charges.mutations.get_or_init(create).clone())
     }
 
-    pub fn client_id_or_empty(&self) -> &str {
+    pub(crate) fn client_id_or_empty(&self) -> &str {
         self.client_id.as_deref().unwrap_or("")
     }
 
     /// Formats the address as Java does (`/127.0.0.1`), because groups store it in this form.
-    pub fn client_host(&self) -> String {
+    pub(crate) fn client_host(&self) -> String {
         match self.client_address.to_canonical() {
             IpAddr::V4(address) => format!("/{address}"),
             // Java leaves out no zeros.

@@ -112,7 +112,7 @@ pub enum Answer {
 }
 
 /// Builds the response for an error of the whole request (`AbstractRequest.getErrorResponse`).
-pub trait ErrorResponse<Request>: Sized {
+pub(crate) trait ErrorResponse<Request>: Sized {
     fn error_response(context: &RequestContext, request: &Request, error: &ApiError) -> Self;
 }
 

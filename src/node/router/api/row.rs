@@ -28,15 +28,15 @@ pub struct ApiRow {
     pub max_version: i16,
     /// Produce is advertised from version 0, because old librdkafka does not compress otherwise (KIP-896).
     pub advertised_min_version: i16,
-    pub on_broker: bool,
-    pub on_controller: bool,
+    pub(crate) on_broker: bool,
+    pub(crate) on_controller: bool,
     pub handler: Handler,
     pub check: Check,
     pub refuse: Refuse,
 }
 
 impl ApiRow {
-    pub fn serves(&self, version: i16) -> bool {
+    pub(crate) fn serves(&self, version: i16) -> bool {
         self.min_version <= version && version <= self.max_version
     }
 

@@ -180,7 +180,7 @@ pub fn rows(scope: ListenerScope) -> impl Iterator<Item = &'static ApiRow> {
 
 /// Returns the table for `docs/reference/broker/requests.md`, which a test compares with it.
 #[cfg(test)]
-pub fn markdown() -> String {
+pub(crate) fn markdown() -> String {
     let mut text = String::from("| key | API | versions | listeners |\n| ---: | --- | --- | --- |\n");
     for row in TABLE {
         let listeners = match (row.on_broker, row.on_controller) {

@@ -68,7 +68,7 @@ pub fn topic(name: &str, number: u128, partitions: i32, replicas: &[i32]) -> Vec
     records
 }
 
-pub fn topic_config(topic: &str, name: &str, value: &str) -> MetadataRecord {
+pub(crate) fn topic_config(topic: &str, name: &str, value: &str) -> MetadataRecord {
     let mut record = ConfigRecord::default();
     record.resource_type = 2; // a topic
     record.resource_name = text(topic);

@@ -13,42 +13,42 @@ use std::borrow::Cow;
 /// The numbers of the fields, from `metrics.proto`, `resource.proto` and `common.proto`. Each message
 /// numbers its own fields, so the numbers repeat.
 mod field {
-    pub const RESOURCE_METRICS: u64 = 1;
-    pub const RESOURCE: u64 = 1;
-    pub const RESOURCE_ATTRIBUTES: u64 = 1;
-    pub const SCOPE_METRICS: u64 = 2;
-    pub const METRICS: u64 = 2;
-    pub const NAME: u64 = 1;
-    pub const GAUGE: u64 = 5;
-    pub const SUM: u64 = 7;
-    pub const HISTOGRAM: u64 = 9;
-    pub const EXPONENTIAL_HISTOGRAM: u64 = 10;
-    pub const SUMMARY: u64 = 11;
-    pub const DATA_POINTS: u64 = 1;
-    pub const TEMPORALITY: u64 = 2;
-    pub const IS_MONOTONIC: u64 = 3;
-    pub const AS_DOUBLE: u64 = 4;
-    pub const AS_INT: u64 = 6;
-    pub const NUMBER_ATTRIBUTES: u64 = 7;
-    pub const HISTOGRAM_COUNT: u64 = 4;
-    pub const HISTOGRAM_SUM: u64 = 5;
-    pub const BUCKET_COUNTS: u64 = 6;
-    pub const EXPLICIT_BOUNDS: u64 = 7;
-    pub const HISTOGRAM_ATTRIBUTES: u64 = 9;
+    pub(crate) const RESOURCE_METRICS: u64 = 1;
+    pub(crate) const RESOURCE: u64 = 1;
+    pub(crate) const RESOURCE_ATTRIBUTES: u64 = 1;
+    pub(crate) const SCOPE_METRICS: u64 = 2;
+    pub(crate) const METRICS: u64 = 2;
+    pub(crate) const NAME: u64 = 1;
+    pub(crate) const GAUGE: u64 = 5;
+    pub(crate) const SUM: u64 = 7;
+    pub(crate) const HISTOGRAM: u64 = 9;
+    pub(crate) const EXPONENTIAL_HISTOGRAM: u64 = 10;
+    pub(crate) const SUMMARY: u64 = 11;
+    pub(crate) const DATA_POINTS: u64 = 1;
+    pub(crate) const TEMPORALITY: u64 = 2;
+    pub(crate) const IS_MONOTONIC: u64 = 3;
+    pub(crate) const AS_DOUBLE: u64 = 4;
+    pub(crate) const AS_INT: u64 = 6;
+    pub(crate) const NUMBER_ATTRIBUTES: u64 = 7;
+    pub(crate) const HISTOGRAM_COUNT: u64 = 4;
+    pub(crate) const HISTOGRAM_SUM: u64 = 5;
+    pub(crate) const BUCKET_COUNTS: u64 = 6;
+    pub(crate) const EXPLICIT_BOUNDS: u64 = 7;
+    pub(crate) const HISTOGRAM_ATTRIBUTES: u64 = 9;
     pub const KEY: u64 = 1;
-    pub const VALUE: u64 = 2;
-    pub const STRING_VALUE: u64 = 1;
-    pub const BOOL_VALUE: u64 = 2;
-    pub const INT_VALUE: u64 = 3;
-    pub const DOUBLE_VALUE: u64 = 4;
+    pub(crate) const VALUE: u64 = 2;
+    pub(crate) const STRING_VALUE: u64 = 1;
+    pub(crate) const BOOL_VALUE: u64 = 2;
+    pub(crate) const INT_VALUE: u64 = 3;
+    pub(crate) const DOUBLE_VALUE: u64 = 4;
 }
 
 /// How the content of a field is encoded.
 mod wire_type {
-    pub const VARINT: u64 = 0;
-    pub const FIXED64: u64 = 1;
-    pub const LENGTH_PREFIXED: u64 = 2;
-    pub const FIXED32: u64 = 5;
+    pub(crate) const VARINT: u64 = 0;
+    pub(crate) const FIXED64: u64 = 1;
+    pub(crate) const LENGTH_PREFIXED: u64 = 2;
+    pub(crate) const FIXED32: u64 = 5;
 }
 
 const DELTA_TEMPORALITY: u64 = 1;
@@ -98,7 +98,7 @@ pub struct Point<'a> {
     pub name: &'a str,
     pub kind: Kind,
     /// The value is the change since the last push.
-    pub is_delta: bool,
+    pub(crate) is_delta: bool,
     /// The attributes that the point shares with all others of its resource.
     pub resource: &'a [Attribute<'a>],
     pub attributes: Vec<Attribute<'a>>,

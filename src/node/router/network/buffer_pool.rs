@@ -12,10 +12,10 @@ use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 
 /// The allocator reuses the pages of smaller buffers by itself.
-pub const POOLED_FROM: usize = 64 * 1024;
+pub(crate) const POOLED_FROM: usize = 64 * 1024;
 const POOLED_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// A new buffer gets this much spare room, so that it fits requests of slightly different sizes.
-pub const SLACK: usize = 4096;
+pub(crate) const SLACK: usize = 4096;
 
 #[derive(Debug, Default)]
 struct FreeBuffers {
@@ -36,7 +36,7 @@ impl FreeBuffers {
 
 /// All connections of one role share a pool.
 #[derive(Debug, Clone, Default)]
-pub struct BufferPool {
+pub(crate) struct BufferPool {
     free: Arc<Mutex<FreeBuffers>>,
 }
 

@@ -45,7 +45,7 @@ use kavka_telemetry::debug;
 
 /// The most answers that a connection owes, and the highest value of
 /// `kavka.max.in.flight.requests.per.connection`.
-pub const PENDING_ANSWERS_MAX: usize = 128;
+pub(crate) const PENDING_ANSWERS_MAX: usize = 128;
 
 /// Small answers are held back for at most this many bytes of further requests.
 const REQUEST_BYTES_TOGETHER_MAX: usize = 512 * 1024;
@@ -54,7 +54,7 @@ const REQUEST_BYTES_TOGETHER_MAX: usize = 512 * 1024;
 const TURN_MAX: Duration = Duration::from_micros(200);
 
 #[derive(Debug, thiserror::Error)]
-pub enum ConnectionEnd {
+pub(crate) enum ConnectionEnd {
     #[error("closed by the peer")]
     PeerClosed,
     #[error("idle for longer than connections.max.idle.ms")]
@@ -125,7 +125,7 @@ impl ConnectionEnd {
     }
 }
 
-pub struct ServedConnection {
+pub(crate) struct ServedConnection {
     pub context: Arc<ConnectionContext>,
     pub stream: Socket,
     pub tls: Option<Arc<ListenerTls>>,

@@ -37,7 +37,7 @@ const PROTECTED_BYTES_MAX: usize = 512 * 1024;
 const ARRIVAL_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub struct ConnectionQuota {
+pub(crate) struct ConnectionQuota {
     /// The number of connections for which the process has descriptors.
     open_max: usize,
     /// The bytes of all requests that are being read or handled, without the smallest.
@@ -128,11 +128,11 @@ impl Usage {
         })
     }
 
-    pub fn finish_login(&self) {
+    pub(crate) fn finish_login(&self) {
         self.is_logging_in.store(false, Ordering::Relaxed);
     }
 
-    pub fn touch(&self, now: Instant) {
+    pub(crate) fn touch(&self, now: Instant) {
         self.last_used.store(self.age_at(now), Ordering::Relaxed);
     }
 
@@ -141,7 +141,7 @@ impl Usage {
     }
 
     /// Waits until the connection is evicted.
-    pub async fn evicted(&self) {
+    pub(crate) async fn evicted(&self) {
         self.evicted.notified().await;
     }
 
@@ -187,7 +187,7 @@ impl Usage {
 
 /// One connection's share of the request memory. Dropping it releases the share.
 #[derive(Debug)]
-pub struct RequestBytes {
+pub(crate) struct RequestBytes {
     quota: Arc<ConnectionQuota>,
     usage: Arc<Usage>,
     bytes: usize,
@@ -295,7 +295,7 @@ impl Drop for RequestBytes {
 
 /// Counts a connection against the limits until it is dropped.
 #[derive(Debug)]
-pub struct ConnectionSlot {
+pub(crate) struct ConnectionSlot {
     quota: Arc<ConnectionQuota>,
     address: IpAddr,
     /// The key of this connection in `OpenConnections::evictable`.
@@ -350,6 +350,7 @@ impl ConnectionQuota {
         }))
     }
 
+    #[cfg(test)]
     pub fn request_bytes(&self) -> usize {
         self.request_bytes.load(Ordering::Relaxed)
     }

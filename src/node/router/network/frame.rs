@@ -52,7 +52,7 @@ fn first_buffer(frame_size: usize) -> usize {
 
 /// Memory for requests over all connections (`queued.max.request.bytes`).
 #[derive(Debug, Clone)]
-pub struct RequestMemory {
+pub(crate) struct RequestMemory {
     total: usize,
     /// One permit for each free byte, or `None` if there is no limit.
     free: Option<Arc<Semaphore>>,
@@ -71,6 +71,7 @@ impl RequestMemory {
     }
 
     /// Returns `None` if there is no limit.
+    #[cfg(test)]
     pub fn free_bytes(&self) -> Option<usize> {
         self.free.as_ref().map(|free| free.available_permits())
     }
@@ -91,7 +92,7 @@ impl RequestMemory {
 #[derive(Debug)]
 pub struct Frame {
     pub bytes: Bytes,
-    pub memory: Option<OwnedSemaphorePermit>,
+    pub(crate) memory: Option<OwnedSemaphorePermit>,
 }
 
 #[derive(Debug)]
@@ -270,7 +271,7 @@ impl FrameBuffer {
 }
 
 #[derive(Debug)]
-pub struct FrameReader {
+pub(crate) struct FrameReader {
     buffer: FrameBuffer,
     memory: RequestMemory,
     bytes_moved: Arc<AtomicU64>,

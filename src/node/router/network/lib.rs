@@ -29,7 +29,7 @@ pub mod frame;
 pub mod host_name;
 mod host_overrides;
 pub mod login;
-pub mod memory;
+pub(crate) mod memory;
 mod peer_watch;
 mod pending;
 pub mod request_metrics;

@@ -4,7 +4,7 @@ use kavka_io::memory::usable_bytes;
 
 /// A quarter of the memory that the process may use. If two of the largest requests need more, it is up to a
 /// half, because the node needs the rest to go on.
-pub fn request_bytes_max(largest_request: usize) -> usize {
+pub(crate) fn request_bytes_max(largest_request: usize) -> usize {
     share_of(usable_bytes(), largest_request)
 }
 

@@ -374,11 +374,6 @@ impl SocketServer {
         self.served.serve(listeners, runtime)
     }
 
-    /// Open connections are still served.
-    pub fn stop_accepting(&self) {
-        self.served.stop_accepting.send_replace(true);
-    }
-
     /// Lets each connection finish its current request, and closes those that are still busy after `grace`.
     pub async fn shutdown(self, grace: Duration) {
         self.served.stop_accepting.send_replace(true);

@@ -44,7 +44,7 @@ const BUILT_IN_CLASSES: [(&str, &str); 4] = [
 static RENEWAL: Mutex<()> = Mutex::new(());
 const RENEWAL_WAIT_MAX: Duration = Duration::from_secs(5);
 
-pub struct KerberosLogin {
+pub(crate) struct KerberosLogin {
     pub gss: &'static Gss,
     pub service_name: String,
     principal: Option<String>,
@@ -138,7 +138,7 @@ impl KerberosLogin {
     }
 }
 
-pub fn cannot_start(settings: &ListenerSettings, reason: impl std::fmt::Display) -> ConfigError {
+pub(crate) fn cannot_start(settings: &ListenerSettings, reason: impl std::fmt::Display) -> ConfigError {
     ConfigError::rule(format!(
         "Listener {} cannot use GSSAPI: {reason}",
         settings.listener_name()
@@ -147,7 +147,7 @@ pub fn cannot_start(settings: &ListenerSettings, reason: impl std::fmt::Display)
 
 /// Names the cache in which the library notes tokens, so that none is accepted twice. It must be
 /// a file, by default in /var/tmp. A file in memory also works where the root is read-only.
-pub fn replay_cache() -> Result<String, &'static io::Error> {
+pub(crate) fn replay_cache() -> Result<String, &'static io::Error> {
     static PATH: LazyLock<io::Result<PathBuf>> =
         LazyLock::new(|| platform::file_in_memory("kerberos-replay-cache"));
     Ok(format!("file2:{}", PATH.as_ref()?.display()))

@@ -293,7 +293,7 @@ impl GssName {
 
 impl GssContext {
     /// Returns the token for the server, and whether the context is established.
-    pub fn initiate(
+    pub(crate) fn initiate(
         &mut self,
         credential: &GssCredential,
         server: &GssName,
@@ -348,7 +348,7 @@ impl GssContext {
     }
 
     /// Signs a message without encrypting it.
-    pub fn wrap_message(&mut self, message: &[u8]) -> Result<Vec<u8>, GssError> {
+    pub(crate) fn wrap_message(&mut self, message: &[u8]) -> Result<Vec<u8>, GssError> {
         // SAFETY: the context is live, or null, which the library refuses.
         let (token, _) = self.gss.call(|minor, output| unsafe {
             (self.gss.gss_wrap)(minor, self.raw, 0, 0, &input(message), NONE, output)
@@ -356,7 +356,7 @@ impl GssContext {
         Ok(token)
     }
 
-    pub fn unwrap_message(&mut self, token: &[u8]) -> Result<Vec<u8>, GssError> {
+    pub(crate) fn unwrap_message(&mut self, token: &[u8]) -> Result<Vec<u8>, GssError> {
         // The library rotates the bytes of some tokens in place, so it gets a copy that it may write to.
         let mut copy = token.to_vec();
         let token = InBuffer(copy.len(), copy.as_mut_ptr(), PhantomData);

@@ -7,7 +7,7 @@ const SYNTAX: &str = "a rule is DEFAULT or RULE:[n:format](pattern)s/pattern/rep
     behind the bracket is optional; the format may use $0 to $n, and a pattern has no look-around or \
     back reference";
 
-pub struct ShortNamer {
+pub(crate) struct ShortNamer {
     default_realm: Option<String>,
     rules: Vec<KerberosRule>,
 }

@@ -21,7 +21,7 @@ const ASSERTION_FILE: &str = "sasl.oauthbearer.assertion.file";
 const KEY_FILE: &str = "sasl.oauthbearer.assertion.private.key.file";
 const TEMPLATE_FILE: &str = "sasl.oauthbearer.assertion.template.file";
 
-pub enum Assertion {
+pub(crate) enum Assertion {
     File(PathBuf),
     Signed(AssertionSigner),
 }
@@ -49,7 +49,7 @@ impl Assertion {
     }
 }
 
-pub struct AssertionSigner {
+pub(crate) struct AssertionSigner {
     algorithm: String,
     key_file: PathBuf,
     passphrase: Option<String>,

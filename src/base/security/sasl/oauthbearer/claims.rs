@@ -6,7 +6,7 @@ use super::jwt::{Bearer, Jwt, TokenError};
 use crate::sasl::module_options::non_blank;
 use kavka_config::{ConfigError, ListenerSettings};
 
-pub struct ClaimRules {
+pub(crate) struct ClaimRules {
     /// An empty list admits any audience.
     audiences: Vec<String>,
     issuer: Option<String>,

@@ -22,8 +22,8 @@ const DOCUMENT_BYTES_MAX: u64 = 1024 * 1024;
 /// A provider's error code is cut to this length before it goes into a message.
 const ERROR_CODE_CHARS_MAX: usize = 40;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
-pub const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
-pub const ALLOWED_FILES: &str = "org.apache.kafka.sasl.oauthbearer.allowed.files";
+pub(crate) const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
+pub(crate) const ALLOWED_FILES: &str = "org.apache.kafka.sasl.oauthbearer.allowed.files";
 
 #[derive(Debug, thiserror::Error)]
 pub enum ProviderError {
@@ -49,12 +49,12 @@ impl ProviderError {
         }
     }
 
-    pub fn of_key(&self, settings: &ListenerSettings, key: &str) -> ConfigError {
+    pub(crate) fn of_key(&self, settings: &ListenerSettings, key: &str) -> ConfigError {
         ConfigError::rule(format!("Cannot load {}: {self}", settings.name_in_force(key)))
     }
 }
 
-pub enum ProviderEndpoint {
+pub(crate) enum ProviderEndpoint {
     File(PathBuf),
     Http(HttpEndpoint),
 }
@@ -79,13 +79,13 @@ impl ProviderEndpoint {
     }
 }
 
-pub fn http_uri(url: &str) -> Option<Uri> {
+pub(crate) fn http_uri(url: &str) -> Option<Uri> {
     url.parse::<Uri>()
         .ok()
         .filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")))
 }
 
-pub struct HttpEndpoint {
+pub(crate) struct HttpEndpoint {
     agent: Agent,
     uri: Uri,
 }
@@ -173,7 +173,7 @@ fn read_bounded(source: impl Read) -> io::Result<String> {
 }
 
 /// Returns the path that `key` names, after a check that the file is allowed and can be read.
-pub fn file_setting(settings: &ListenerSettings, key: &str) -> Result<Option<PathBuf>, ConfigError> {
+pub(crate) fn file_setting(settings: &ListenerSettings, key: &str) -> Result<Option<PathBuf>, ConfigError> {
     let Some(text) = non_blank(settings, key) else {
         return Ok(None);
     };
@@ -228,7 +228,7 @@ fn timeout(settings: &ListenerSettings, key: &str) -> Result<Duration, ConfigErr
 
 /// The pauses after failed requests, which double up to a limit.
 #[derive(Clone, Copy)]
-pub struct RetryPauses {
+pub(crate) struct RetryPauses {
     first_ms: i64,
     pub max_ms: i64,
 }

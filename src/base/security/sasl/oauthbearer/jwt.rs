@@ -57,7 +57,7 @@ pub struct Jwt<'a> {
     pub header: Value,
     pub claims: Value,
     pub signing_input: &'a str,
-    pub signature: Vec<u8>,
+    pub(crate) signature: Vec<u8>,
 }
 
 impl<'a> Jwt<'a> {

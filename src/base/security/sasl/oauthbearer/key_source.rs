@@ -17,11 +17,11 @@ use kavka_config::{ConfigError, ListenerSettings};
 use kavka_telemetry::complaints::Cause;
 use kavka_telemetry::{info, warn};
 
-pub const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+pub(crate) const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 /// Anybody can send an unknown key id, so this limits what strangers can make the node ask of the provider.
 const PAUSE_AFTER_UNKNOWN_KEY: Duration = Duration::from_secs(5);
 
-pub struct KeySource {
+pub(crate) struct KeySource {
     current: Arc<CurrentKeys>,
     origin: KeyOrigin,
 }

@@ -8,7 +8,7 @@ pub const SEPARATOR: &str = "\x01";
 
 /// Extensions are checked and dropped, because only a Java class of the user's own could read them.
 pub struct FirstMessage<'a> {
-    pub authorization_id: Option<&'a str>,
+    pub(crate) authorization_id: Option<&'a str>,
     pub token: &'a str,
 }
 
@@ -49,7 +49,7 @@ pub fn encode(token: &str, extensions: &[(String, String)]) -> Vec<u8> {
 pub(super) const EXTENSION_RULE: &str =
     "must have a name of letters other than auth, and a value of printable ASCII";
 
-pub fn is_extension(key: &str, value: &str) -> bool {
+pub(crate) fn is_extension(key: &str, value: &str) -> bool {
     key != "auth" && is_pair(key, value)
 }
 

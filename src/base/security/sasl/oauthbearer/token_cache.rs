@@ -12,7 +12,7 @@ use kavka_config::{ConfigError, ListenerSettings};
 use kavka_io::clock::{Clock, MonotonicMs, SystemClock};
 use kavka_telemetry::warn;
 
-pub struct TokenCache {
+pub(crate) struct TokenCache {
     window_factor: f64,
     window_jitter: f64,
     min_period_ms: i64,

@@ -12,9 +12,9 @@ use kavka_config::{ConfigError, ListenerSettings};
 const CLIENT_ID: &str = "sasl.oauthbearer.client.credentials.client.id";
 const CLIENT_SECRET: &str = "sasl.oauthbearer.client.credentials.client.secret";
 const JWT_BEARER_GRANT: &str = "urn:ietf:params:oauth:grant-type:jwt-bearer";
-pub const JWT_CLIENT_ASSERTION: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
+pub(crate) const JWT_CLIENT_ASSERTION: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
 
-pub struct TokenRequest {
+pub(crate) struct TokenRequest {
     endpoint: HttpEndpoint,
     form: Vec<(&'static str, String)>,
     proof: ProofOfIdentity,

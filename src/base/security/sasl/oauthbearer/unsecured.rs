@@ -7,7 +7,7 @@ use crate::sasl::module_options::ModuleOptions;
 use kavka_config::ConfigError;
 
 /// Kafka's `OAuthBearerUnsecuredValidatorCallbackHandler`.
-pub struct UnsecuredValidator {
+pub(crate) struct UnsecuredValidator {
     principal_claim: String,
     scope_claim: String,
     required_scopes: Vec<String>,
@@ -51,7 +51,7 @@ impl UnsecuredValidator {
 }
 
 /// Kafka's `OAuthBearerUnsecuredLoginCallbackHandler`.
-pub struct UnsecuredLogin {
+pub(crate) struct UnsecuredLogin {
     claims: Value,
     lifetime_seconds: i64,
 }

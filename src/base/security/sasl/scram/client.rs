@@ -16,7 +16,7 @@ use crate::sasl::password::{PasswordLogin, secrets_are_equal};
 const GS2_HEADER: &str = "n,,";
 
 #[derive(Clone)]
-pub struct ScramClient {
+pub(crate) struct ScramClient {
     mechanism: ScramMechanism,
     login: PasswordLogin,
     new_nonce: NonceSource,

@@ -34,7 +34,7 @@ pub trait CredentialStore: Send + Sync {
 
 /// The listener keeps one without a `challenge`, and each login works on a clone of that.
 #[derive(Clone)]
-pub struct ScramServer {
+pub(crate) struct ScramServer {
     mechanism: ScramMechanism,
     store: Arc<dyn CredentialStore>,
     new_nonce: NonceSource,

@@ -16,7 +16,7 @@ const YEAR_MS: i64 = 365 * 86_400_000;
 
 /// `group.consumer.migration.policy`: the directions in which a group with members may change its protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MigrationPolicy {
+pub(crate) struct MigrationPolicy {
     pub upgrade: bool,
     pub downgrade: bool,
 }
@@ -38,14 +38,14 @@ impl MigrationPolicy {
 /// A broker setting that a group can override within a minimum and a maximum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BoundedSetting {
-    pub value_ms: i32,
-    pub min_ms: i32,
+    pub(crate) value_ms: i32,
+    pub(crate) min_ms: i32,
     pub max_ms: i32,
 }
 
 impl BoundedSetting {
     /// `own` is the group's own config. It is brought within the bounds, and ignored if it is no number.
-    pub fn with_override(self, own: Option<&String>) -> i64 {
+    pub(crate) fn with_override(self, own: Option<&String>) -> i64 {
         let own = own.and_then(|text| text.trim().parse::<i32>().ok());
         let own = own.map(|value| value.min(self.max_ms).max(self.min_ms));
         i64::from(own.unwrap_or(self.value_ms))
@@ -54,7 +54,7 @@ impl BoundedSetting {
 
 /// A [`BoundedSetting`] whose value can change at run time. Clones share the value.
 #[derive(Debug, Clone)]
-pub struct DynamicSetting {
+pub(crate) struct DynamicSetting {
     at_start: BoundedSetting,
     value_ms: Arc<AtomicI32>,
 }
@@ -81,31 +81,31 @@ impl DynamicSetting {
 
 #[derive(Debug, Clone)]
 pub struct GroupConfig {
-    pub group_min_session_timeout_ms: i32,
-    pub group_max_session_timeout_ms: i32,
+    pub(crate) group_min_session_timeout_ms: i32,
+    pub(crate) group_max_session_timeout_ms: i32,
     pub group_initial_rebalance_delay_ms: i32,
-    pub group_max_size: usize,
-    pub consumer_group_max_size: usize,
-    pub consumer_group_session_timeout: BoundedSetting,
-    pub consumer_group_heartbeat_interval: BoundedSetting,
-    pub consumer_group_assignment_interval: DynamicSetting,
-    pub consumer_group_regex_refresh_interval_ms: i64,
+    pub(crate) group_max_size: usize,
+    pub(crate) consumer_group_max_size: usize,
+    pub(crate) consumer_group_session_timeout: BoundedSetting,
+    pub(crate) consumer_group_heartbeat_interval: BoundedSetting,
+    pub(crate) consumer_group_assignment_interval: DynamicSetting,
+    pub(crate) consumer_group_regex_refresh_interval_ms: i64,
     /// The first one is the default.
-    pub consumer_group_assignors: Vec<Assignor>,
-    pub consumer_group_migration_policy: MigrationPolicy,
+    pub(crate) consumer_group_assignors: Vec<Assignor>,
+    pub(crate) consumer_group_migration_policy: MigrationPolicy,
     /// True if `group.coordinator.rebalance.protocols` contains `consumer`.
     pub serves_consumer_protocol: bool,
     pub share: ShareGroupConfig,
-    pub offset_metadata_max_bytes: usize,
-    pub offsets_retention_ms: i64,
+    pub(crate) offset_metadata_max_bytes: usize,
+    pub(crate) offsets_retention_ms: i64,
     /// How long an offset stays that its partition has not passed. A retention that was set holds for all.
-    pub offsets_retention_max_ms: i64,
-    pub offsets_retention_check_interval_ms: i64,
+    pub(crate) offsets_retention_max_ms: i64,
+    pub(crate) offsets_retention_check_interval_ms: i64,
     /// The time that any operation, not only an offset commit, may take to be committed.
-    pub offsets_commit_timeout_ms: i32,
-    pub offsets_load_buffer_size: usize,
+    pub(crate) offsets_commit_timeout_ms: i32,
+    pub(crate) offsets_load_buffer_size: usize,
     pub offsets_topic_num_partitions: i32,
-    pub offsets_topic_compression: Compression,
+    pub(crate) offsets_topic_compression: Compression,
     pub streams: StreamsConfig,
 }
 
@@ -119,7 +119,7 @@ pub struct GroupSettings {
 }
 
 /// Returns a function that looks up a key among the configs that are set for one group.
-pub fn configs_of_group<'a>(
+pub(crate) fn configs_of_group<'a>(
     group_id: &str,
     image: &'a MetadataImage,
 ) -> impl Fn(&str) -> Option<&'a String> + use<'a> {
@@ -147,7 +147,7 @@ impl GroupConfig {
         }
     }
 
-    pub fn default_assignor(&self) -> Assignor {
+    pub(crate) fn default_assignor(&self) -> Assignor {
         let first = self.consumer_group_assignors.first();
         first.copied().unwrap_or(Assignor::Uniform)
     }

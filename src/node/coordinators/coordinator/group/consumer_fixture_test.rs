@@ -24,7 +24,7 @@ pub fn topic_id(number: u128) -> Uuid {
 }
 
 /// Partitions by topic number.
-pub type Partitions<'a> = &'a [(u128, &'a [i32])];
+pub(crate) type Partitions<'a> = &'a [(u128, &'a [i32])];
 
 pub fn request(member_id: &str, member_epoch: i32) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest::default()
@@ -51,7 +51,7 @@ pub fn names(topics: &[&str]) -> Vec<TopicName> {
     topics.iter().map(|topic| TopicName(text(topic))).collect()
 }
 
-pub fn owning(partitions: Partitions) -> Option<Vec<TopicPartitions>> {
+pub(crate) fn owning(partitions: Partitions) -> Option<Vec<TopicPartitions>> {
     let topics = partitions.iter().map(|(topic, partitions)| {
         TopicPartitions::default()
             .with_topic_id(topic_id(*topic))
@@ -120,7 +120,7 @@ impl Fixture {
         self.change_metadata(records);
     }
 
-    pub fn delete_topic(&mut self, number: u128) {
+    pub(crate) fn delete_topic(&mut self, number: u128) {
         let record = RemoveTopicRecord {
             topic_id: topic_id(number),
             ..Default::default()
@@ -132,7 +132,7 @@ impl Fixture {
         self.set_config(32, group, key, value);
     }
 
-    pub fn set_config(&mut self, resource_type: i8, name: &str, key: &str, value: &str) {
+    pub(crate) fn set_config(&mut self, resource_type: i8, name: &str, key: &str, value: &str) {
         let record = ConfigRecord {
             resource_type,
             resource_name: text(name),
@@ -143,7 +143,7 @@ impl Fixture {
         self.change_metadata(vec![record.into()]);
     }
 
-    pub fn try_beat(
+    pub(crate) fn try_beat(
         &mut self,
         request: &ConsumerGroupHeartbeatRequest,
     ) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
@@ -163,7 +163,7 @@ impl Fixture {
     }
 
     /// Epoch and assignment that a heartbeat is answered with.
-    pub fn beats(&mut self, request: &ConsumerGroupHeartbeatRequest) -> Answered {
+    pub(crate) fn beats(&mut self, request: &ConsumerGroupHeartbeatRequest) -> Answered {
         let response = self.beat(request);
         answered(&response)
     }
@@ -183,7 +183,7 @@ impl Fixture {
     }
 
     /// Names of the keys of records from an offset on; a tombstone's with a dash before it.
-    pub fn written_since(&self, offset: usize) -> Vec<String> {
+    pub(crate) fn written_since(&self, offset: usize) -> Vec<String> {
         let records = self.log[offset..].iter();
         records
             .map(|record| {
@@ -198,7 +198,7 @@ impl Fixture {
     }
 
     /// What there is of a group comes out the same from the log.
-    pub fn assert_replays(&self) {
+    pub(crate) fn assert_replays(&self) {
         let mut replayed = self.reloaded();
         let replayed = replayed.shard.groups.get_mut("group".as_bytes());
         let live = self.shard.groups.get("group".as_bytes());

@@ -57,14 +57,14 @@ impl GroupShard {
         records
     }
 
-    pub fn classic_group(&self, group_id: &str) -> Option<&ClassicGroup> {
+    pub(crate) fn classic_group(&self, group_id: &str) -> Option<&ClassicGroup> {
         match self.groups.get(group_id.as_bytes()) {
             Some(Group::Classic(group)) => Some(group),
             _ => None,
         }
     }
 
-    pub fn consumer_group(&self, group_id: &str) -> Option<&ConsumerGroup> {
+    pub(crate) fn consumer_group(&self, group_id: &str) -> Option<&ConsumerGroup> {
         self.known_consumer_group(&text(group_id)).ok()
     }
 }
@@ -244,7 +244,7 @@ impl Fixture {
     }
 
     /// The answer to a JoinGroup that is answered at once.
-    pub fn join_now(&mut self, request: JoinGroupRequest) -> JoinGroupResponse {
+    pub(crate) fn join_now(&mut self, request: JoinGroupRequest) -> JoinGroupResponse {
         let token = self.join(request);
         self.joined(token).expect("the JoinGroup is parked")
     }
@@ -253,11 +253,11 @@ impl Fixture {
         self.sync_with(sync("group", joined, assignments))
     }
 
-    pub fn sync_with(&mut self, request: SyncGroupRequest) -> Token {
+    pub(crate) fn sync_with(&mut self, request: SyncGroupRequest) -> Token {
         self.try_sync_with(request).unwrap()
     }
 
-    pub fn try_sync_with(&mut self, request: SyncGroupRequest) -> Result<Token, ApiError> {
+    pub(crate) fn try_sync_with(&mut self, request: SyncGroupRequest) -> Result<Token, ApiError> {
         let token = self.token();
         let context = self.context();
         let outcome = self.shard.sync_group(&context, &request, token)?;
@@ -275,14 +275,14 @@ impl Fixture {
         }
     }
 
-    pub fn synced(&mut self, token: Token) -> Option<SyncGroupResponse> {
+    pub(crate) fn synced(&mut self, token: Token) -> Option<SyncGroupResponse> {
         match self.replies.remove(&token)? {
             GroupReply::Sync(response) => Some(response),
             other => panic!("{other:?}"),
         }
     }
 
-    pub fn sync_now(
+    pub(crate) fn sync_now(
         &mut self,
         joined: &JoinGroupResponse,
         assignments: &[(&StrBytes, &str)],
@@ -295,7 +295,7 @@ impl Fixture {
         self.heartbeat_with(member_id, None, generation_id)
     }
 
-    pub fn heartbeat_with(
+    pub(crate) fn heartbeat_with(
         &mut self,
         member_id: &StrBytes,
         group_instance_id: Option<&str>,
@@ -335,7 +335,7 @@ impl Fixture {
             .0
     }
 
-    pub fn fetch_at(
+    pub(crate) fn fetch_at(
         &self,
         group: &str,
         topic: &str,
@@ -360,7 +360,7 @@ impl Fixture {
     }
 
     /// A group with these members, in its first generation, with assignments. The first one leads.
-    pub fn stable_group(&mut self, members: usize) -> Vec<JoinGroupResponse> {
+    pub(crate) fn stable_group(&mut self, members: usize) -> Vec<JoinGroupResponse> {
         let tokens: Vec<Token> = (0..members).map(|_| self.join(join("group"))).collect();
         self.sleep(3000 * (members as i64 + 1));
         let joined: Vec<_> = tokens.iter().map(|token| self.joined(*token).unwrap()).collect();
@@ -393,7 +393,7 @@ impl Fixture {
     }
 
     /// A shard that was loaded from the log.
-    pub fn reloaded(&self) -> Fixture {
+    pub(crate) fn reloaded(&self) -> Fixture {
         let mut reloaded = Fixture::with((*self.shard.config).clone());
         reloaded.now_ms = self.now_ms;
         // Ids of members are made of tokens.
@@ -433,7 +433,7 @@ pub fn rejoin(joined: &JoinGroupResponse) -> JoinGroupRequest {
     join("group").with_member_id(joined.member_id.clone())
 }
 
-pub fn static_join(instance: &str) -> JoinGroupRequest {
+pub(crate) fn static_join(instance: &str) -> JoinGroupRequest {
     join("group").with_group_instance_id(Some(text(instance)))
 }
 
@@ -471,7 +471,7 @@ pub fn commit(group: &str, topic: &str, partition: i32, offset: i64) -> OffsetCo
 }
 
 /// A commit of a member.
-pub fn commit_as(
+pub(crate) fn commit_as(
     joined: &JoinGroupResponse,
     topic: &str,
     partition: i32,

@@ -115,7 +115,7 @@ pub trait GroupKind {
 
 /// A kind whose groups change only when a record is replayed, which is every kind but the classic one. Its
 /// members have epochs and deadlines.
-pub trait ReplayedKind: GroupKind + Sized {
+pub(crate) trait ReplayedKind: GroupKind + Sized {
     /// What one record sets. An uncommitted record is undone by the opposite change, because keeping a copy
     /// of the whole group for each record would make joins quadratic.
     type Change: Send + 'static;
@@ -151,7 +151,9 @@ pub trait ReplayedKind: GroupKind + Sized {
 }
 
 /// For each topic, the number of partitions up to the last one that is named.
-pub fn partition_counts(named: impl Iterator<Item = (StrBytes, Option<i32>)>) -> BTreeMap<StrBytes, i32> {
+pub(crate) fn partition_counts(
+    named: impl Iterator<Item = (StrBytes, Option<i32>)>,
+) -> BTreeMap<StrBytes, i32> {
     let mut counts = BTreeMap::new();
     for (topic, partition) in named {
         if let Some(partition @ 0..) = partition {

@@ -60,10 +60,14 @@ fn owned_bytes(bytes: &Bytes) -> Bytes {
 }
 
 /// For each name (of a protocol, an assignor or a pattern), the number of members that use it.
-pub type NameCounts = BTreeMap<StrBytes, usize>;
+pub(crate) type NameCounts = BTreeMap<StrBytes, usize>;
 
 /// Counts one member more (if `add`) or one less for each of the names. A name without members is removed.
-pub fn count_names<'a>(counts: &mut NameCounts, names: impl IntoIterator<Item = &'a StrBytes>, add: bool) {
+pub(crate) fn count_names<'a>(
+    counts: &mut NameCounts,
+    names: impl IntoIterator<Item = &'a StrBytes>,
+    add: bool,
+) {
     for name in names {
         let count = counts.entry(name.clone()).or_default();
         *count = if add { *count + 1 } else { count.saturating_sub(1) };
@@ -75,7 +79,7 @@ pub fn count_names<'a>(counts: &mut NameCounts, names: impl IntoIterator<Item = 
 
 /// Returns the name with the most votes. Kafka breaks a tie by the iteration order of a Java `HashMap`, so
 /// among equals the name wins that such a map would put into its lowest bucket.
-pub fn most_voted(votes: impl ExactSizeIterator<Item = (StrBytes, usize)>) -> Option<StrBytes> {
+pub(crate) fn most_voted(votes: impl ExactSizeIterator<Item = (StrBytes, usize)>) -> Option<StrBytes> {
     let name_count = votes.len();
     let bucket = |name: &str| bucket_of(java_hash(name), name_count, DEFAULT_CAPACITY);
     let winner = votes.min_by_key(|(name, count)| (std::cmp::Reverse(*count), bucket(name)));

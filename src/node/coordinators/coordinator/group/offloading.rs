@@ -28,7 +28,7 @@ use kavka_protocol::StrBytes;
 const REPEATABLE_ATTEMPTS: usize = 4;
 
 /// One attempt at an operation that may run an assignor.
-pub struct Attempt {
+pub(crate) struct Attempt {
     slot: AssignorSlot,
     /// The permit of the group's line. It is `None` if the group had no line when the request arrived.
     permit: Option<OwnedSemaphorePermit>,
@@ -52,7 +52,7 @@ impl Attempt {
 
 /// The line of each group whose assignor runs, by group id. A line lasts while a request is in it.
 #[derive(Default)]
-pub struct AssignorLines(Mutex<HashMap<StrBytes, Weak<Semaphore>>>);
+pub(crate) struct AssignorLines(Mutex<HashMap<StrBytes, Weak<Semaphore>>>);
 
 impl AssignorLines {
     /// Calls `write`, which hands an attempt to the group's shard, until an attempt needs no job.

@@ -40,7 +40,7 @@ impl GroupRecord {
         }
     }
 
-    pub fn tombstone(key: impl Into<GroupRecordKey>) -> Self {
+    pub(crate) fn tombstone(key: impl Into<GroupRecordKey>) -> Self {
         Self {
             key: key.into(),
             value: None,
@@ -58,7 +58,7 @@ impl GroupRecord {
         }
     }
 
-    pub fn offset_tombstone(key: &OffsetKey) -> Self {
+    pub(crate) fn offset_tombstone(key: &OffsetKey) -> Self {
         Self::tombstone(offset_commit_key(key))
     }
 
@@ -98,18 +98,18 @@ impl GroupRecord {
     }
 
     /// Describes a group that was just created.
-    pub fn empty_group_metadata(group_id: &StrBytes, now_ms: i64) -> Self {
+    pub(crate) fn empty_group_metadata(group_id: &StrBytes, now_ms: i64) -> Self {
         Self::group_metadata(&ClassicGroup::new(group_id.clone(), now_ms), &HashMap::new())
     }
 
-    pub fn group_tombstone(group_id: &StrBytes) -> Self {
+    pub(crate) fn group_tombstone(group_id: &StrBytes) -> Self {
         Self::tombstone(group_metadata_key(group_id))
     }
 }
 
 /// True for the records of share groups and streams groups. The early access releases of these groups wrote
 /// other fields under the same version, so a value that cannot be read is skipped.
-pub fn had_early_access(key: &GroupRecordKey) -> bool {
+pub(crate) fn had_early_access(key: &GroupRecordKey) -> bool {
     let is_of_share_group = matches!(key.record_type(), 10..=15);
     let is_of_streams_group = matches!(key.record_type(), 17..=23);
     is_of_share_group || is_of_streams_group

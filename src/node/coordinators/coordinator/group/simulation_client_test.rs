@@ -100,15 +100,15 @@ impl Client {
     }
 
     /// To join once more, as the member that it is.
-    pub fn join_again(&mut self) {
+    pub(crate) fn join_again(&mut self) {
         self.classic.phase = Phase::Out;
     }
 
-    pub fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         matches!(self.classic.phase, Phase::Joining(_) | Phase::Syncing(_))
     }
 
-    pub fn is_stable(&self) -> bool {
+    pub(crate) fn is_stable(&self) -> bool {
         self.protocol == Protocol::Consumer || self.classic.phase == Phase::Stable
     }
 }

@@ -30,7 +30,7 @@ const REGEXES: [(&str, &[&str]); 3] = [
 
 /// Who the clients are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mix {
+pub(crate) enum Mix {
     /// All of the consumer protocol.
     Consumer,
     /// Of both; those of the classic protocol give up all that they have when they join.
@@ -39,7 +39,7 @@ pub enum Mix {
     Cooperative,
 }
 
-pub struct Simulation {
+pub(crate) struct Simulation {
     pub seed: u64,
     pub mix: Mix,
     pub random: fastrand::Rng,

@@ -37,15 +37,15 @@ use kavka_record::{BatchBuilder, BatchOptions, NO_PRODUCER_ID, RECORD_BATCH_OVER
 use kavka_telemetry::{error, warn};
 
 /// Receives the result of a write: committed, or the reason why not.
-pub type Completion = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;
+pub(crate) type Completion = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;
 /// A write runs on the shard and returns an `Outcome`. The `response` in that is the callback that answers
 /// the caller, or `None` if no caller waits.
-pub type WriteOperation<S> =
+pub(crate) type WriteOperation<S> =
     Box<dyn FnOnce(&mut S, &OperationContext) -> Outcome<S, Option<Completion>> + Send>;
 /// A read is given the shard and the committed offset.
-pub type ReadOperation<S> = Box<dyn FnOnce(&S, i64) + Send>;
+pub(crate) type ReadOperation<S> = Box<dyn FnOnce(&S, i64) + Send>;
 
-pub enum ShardEvent<S: CoordinatorShard> {
+pub(crate) enum ShardEvent<S: CoordinatorShard> {
     Write {
         /// A reply to park before the operation runs.
         parked: Option<(Token, oneshot::Sender<S::Reply>)>,
@@ -87,10 +87,10 @@ struct OpenBatch<S: CoordinatorShard> {
 
 /// The log has records that the shard has not seen, so the shard must be loaded again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct OutOfSync;
+pub(crate) struct OutOfSync;
 
 #[derive(Debug, Clone)]
-pub struct AppendConfig {
+pub(crate) struct AppendConfig {
     pub compression: Compression,
     /// Kafka's group coordinator writes 0 into every batch, and its transaction coordinator -1.
     pub base_sequence: i32,
@@ -105,7 +105,7 @@ const BATCH_BYTES: usize = 512 * 1024;
 /// Further timers that are due wait for the next turn, so that events and commits are handled in between.
 const TIMERS_PER_TURN: usize = 1000;
 
-pub struct ShardDriver<S: CoordinatorShard> {
+pub(crate) struct ShardDriver<S: CoordinatorShard> {
     topic_partition: TopicPartition,
     leader_epoch: i32,
     config: AppendConfig,
@@ -162,6 +162,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
         }
     }
 
+    #[cfg(test)]
     pub fn shard(&self) -> &S {
         &self.shard
     }

@@ -21,7 +21,7 @@ mod task;
 pub(crate) mod timer;
 
 pub use log::{PartitionLog, ReplicaLog, coordinator_error, error_code};
-pub use runtime::{CoordinatorRuntime, RuntimeConfig};
+pub(crate) use runtime::{CoordinatorRuntime, RuntimeConfig};
 pub use shard::{
     CoordinatorShard, Effect, OperationContext, Outcome, ProducerIdAndEpoch, Token, TopicChanges,
     TransactionEnd, TransactionalAppend,

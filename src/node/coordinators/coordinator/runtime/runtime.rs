@@ -22,7 +22,7 @@ use kavka_metadata::{LocalReplicaChanges, MetadataCache, MetadataImage};
 use kavka_protocol::{ApiError, ErrorCode};
 
 #[derive(Debug, Clone)]
-pub struct RuntimeConfig {
+pub(crate) struct RuntimeConfig {
     /// The internal topic.
     pub topic: Arc<str>,
     pub append: AppendConfig,
@@ -45,7 +45,7 @@ impl<S: CoordinatorShard> Drop for PartitionHandle<S> {
     }
 }
 
-pub struct CoordinatorRuntime<S: CoordinatorShard> {
+pub(crate) struct CoordinatorRuntime<S: CoordinatorShard> {
     environment: Arc<TaskEnvironment<S>>,
     executor: Handle,
     partitions: Mutex<BTreeMap<i32, PartitionHandle<S>>>,

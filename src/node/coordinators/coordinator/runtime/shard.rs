@@ -85,7 +85,7 @@ pub enum Effect<T, R> {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TopicChanges {
     pub topics: BTreeMap<Uuid, Arc<str>>,
-    pub has_new_topics: bool,
+    pub(crate) has_new_topics: bool,
 }
 
 impl TopicChanges {
@@ -146,7 +146,10 @@ impl<S: CoordinatorShard, T> Outcome<S, T> {
         }
     }
 
-    pub fn with_effects(mut self, effects: impl IntoIterator<Item = Effect<S::Timer, S::Reply>>) -> Self {
+    pub(crate) fn with_effects(
+        mut self,
+        effects: impl IntoIterator<Item = Effect<S::Timer, S::Reply>>,
+    ) -> Self {
         self.effects.extend(effects);
         self
     }
@@ -167,7 +170,7 @@ impl<S: CoordinatorShard, T> Outcome<S, T> {
 impl<S: CoordinatorShard> Outcome<S, ()> {
     /// For records that may be too many for one batch. Their later batches may fail, so every prefix of the
     /// records must leave the shard in a valid state.
-    pub fn splittable(records: Vec<S::Record>) -> Self {
+    pub(crate) fn splittable(records: Vec<S::Record>) -> Self {
         Self {
             atomic: false,
             ..Self::with_records(records, ())

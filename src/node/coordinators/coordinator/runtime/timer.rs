@@ -68,7 +68,7 @@ impl<T: TimerEvent> Default for TimerQueue<T> {
 
 impl<T: TimerEvent> TimerQueue<T> {
     /// Replaces a timer with the same key.
-    pub fn schedule(&mut self, deadline_ms: MonotonicMs, event: T) {
+    pub(crate) fn schedule(&mut self, deadline_ms: MonotonicMs, event: T) {
         let key = event.key();
         match self.timers.get_mut(&key) {
             Some(timer) if timer.queued_ms <= deadline_ms => {
@@ -89,13 +89,13 @@ impl<T: TimerEvent> TimerQueue<T> {
     }
 
     /// Leaves a timer with the same key as it is.
-    pub fn schedule_if_absent(&mut self, deadline_ms: MonotonicMs, event: T) {
+    pub(crate) fn schedule_if_absent(&mut self, deadline_ms: MonotonicMs, event: T) {
         if !self.timers.contains_key(&event.key()) {
             self.schedule(deadline_ms, event);
         }
     }
 
-    pub fn cancel(&mut self, key: &T::Key) {
+    pub(crate) fn cancel(&mut self, key: &T::Key) {
         self.timers.remove(key);
         self.compact();
     }
@@ -118,12 +118,12 @@ impl<T: TimerEvent> TimerQueue<T> {
     }
 
     /// No timer is due before this time. The time can be too early, if its timer was postponed or cancelled.
-    pub fn next_deadline_ms(&self) -> Option<MonotonicMs> {
+    pub(crate) fn next_deadline_ms(&self) -> Option<MonotonicMs> {
         self.heap.peek().map(|Reverse((deadline, _))| *deadline)
     }
 
     /// Takes the next timer that is due.
-    pub fn pop_due(&mut self, now_ms: MonotonicMs) -> Option<T> {
+    pub(crate) fn pop_due(&mut self, now_ms: MonotonicMs) -> Option<T> {
         while self.next_deadline_ms()? <= now_ms {
             let Reverse((queued_ms, key)) = self.heap.pop()?;
             match self.timers.get_mut(&key) {

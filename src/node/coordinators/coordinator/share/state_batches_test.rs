@@ -11,7 +11,7 @@ pub fn batches(list: &[(i64, i64, i8, i16)]) -> Vec<StateBatch> {
     list.iter().map(batch).collect()
 }
 
-pub fn random_batches(random: &mut fastrand::Rng) -> Vec<StateBatch> {
+pub(crate) fn random_batches(random: &mut fastrand::Rng) -> Vec<StateBatch> {
     let count = random.usize(..5);
     let mut one = || {
         let first = random.i64(0..50);

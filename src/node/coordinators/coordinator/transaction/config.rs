@@ -4,13 +4,13 @@ use kavka_config::KafkaConfig;
 
 #[derive(Debug, Clone)]
 pub struct TransactionConfig {
-    pub max_timeout_ms: i32,
-    pub transactional_id_expiration_ms: i64,
-    pub abort_timed_out_interval_ms: u64,
-    pub remove_expired_interval_ms: i64,
+    pub(crate) max_timeout_ms: i32,
+    pub(crate) transactional_id_expiration_ms: i64,
+    pub(crate) abort_timed_out_interval_ms: u64,
+    pub(crate) remove_expired_interval_ms: i64,
     /// How long an operation may take to be committed. It is fixed, and no setting changes it.
-    pub write_timeout_ms: i64,
-    pub load_buffer_bytes: usize,
+    pub(crate) write_timeout_ms: i64,
+    pub(crate) load_buffer_bytes: usize,
 }
 
 impl TransactionConfig {

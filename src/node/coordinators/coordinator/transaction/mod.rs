@@ -26,9 +26,7 @@ pub(crate) mod verifier;
 pub use super::broker_channel::BrokerDirectory;
 pub use config::TransactionConfig;
 pub use marker_writer::{LocalMarkerWriter, MarkerRouter};
-pub use records::TransactionRecord;
 pub use service::{Transaction, TransactionCoordinatorParts, TransactionCoordinatorService};
-pub use shard::{MarkerSink, TransactionMarkers, TransactionShard, TransactionShardConfig};
 pub use transaction_state::{TransactionMetadata, TransactionState, TransactionVersion};
 pub use verifier::{SupportedOperation, TransactionVerifier, VerifiedPartitions};
 

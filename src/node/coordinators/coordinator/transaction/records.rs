@@ -17,7 +17,7 @@ use kavka_protocol::{StrBytes, WireError};
 
 /// The new state of a transactional id. Without `metadata` it is a tombstone.
 #[derive(Debug, Clone, PartialEq)]
-pub struct TransactionRecord {
+pub(crate) struct TransactionRecord {
     pub transactional_id: StrBytes,
     pub metadata: Option<Arc<TransactionMetadata>>,
     /// The version in which the value is encoded.

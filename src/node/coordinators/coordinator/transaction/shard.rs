@@ -27,11 +27,11 @@ use kavka_concepts::TopicPartition;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::{ApiError, ErrorCode, StrBytes, WireError};
 
-pub type TransactionOutcome<T> = Outcome<TransactionShard, T>;
+pub(crate) type TransactionOutcome<T> = Outcome<TransactionShard, T>;
 
 /// A decided transaction whose partitions need markers.
 #[derive(Debug, Clone, PartialEq)]
-pub struct TransactionMarkers {
+pub(crate) struct TransactionMarkers {
     pub transactional_id: StrBytes,
     pub producer_id: i64,
     pub producer_epoch: i16,
@@ -43,12 +43,12 @@ pub struct TransactionMarkers {
 }
 
 /// Starts writing the markers of a transaction. It must not block.
-pub trait MarkerSink: Send + Sync + 'static {
+pub(crate) trait MarkerSink: Send + Sync + 'static {
     fn send(&self, markers: TransactionMarkers);
 }
 
 #[derive(Debug, Clone)]
-pub struct TransactionShardConfig {
+pub(crate) struct TransactionShardConfig {
     pub transactional_id_expiration_ms: i64,
     /// How often to look for ids that expired.
     pub expiration_check_interval_ms: i64,
@@ -56,13 +56,13 @@ pub struct TransactionShardConfig {
 
 /// The response of an operation, or its request to be run again with a fresh producer id.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Attempt<T> {
+pub(crate) enum Attempt<T> {
     Ready(T),
     NeedsProducerId,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ExpirationTimer;
+pub(crate) struct ExpirationTimer;
 
 impl TimerEvent for ExpirationTimer {
     type Key = ();
@@ -73,7 +73,7 @@ impl TimerEvent for ExpirationTimer {
 /// What an operation leaves for `on_appended`, which runs when its records are committed or have failed.
 /// Despite the name, that may also be the next slice of the expiry.
 #[derive(Debug, Clone, PartialEq)]
-pub struct MarkersDue(AfterAppend);
+pub(crate) struct MarkersDue(AfterAppend);
 
 #[derive(Debug, Clone, PartialEq)]
 enum AfterAppend {
@@ -89,7 +89,7 @@ impl MarkersDue {
     }
 }
 
-pub struct TransactionShard {
+pub(crate) struct TransactionShard {
     config: Arc<TransactionShardConfig>,
     sink: Arc<dyn MarkerSink>,
     transactions: TimelineMap<StrBytes, Arc<TransactionMetadata>>,

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 
-use super::TransactionRecord;
+use super::records::TransactionRecord;
 use super::shard::{
     Attempt, MarkerSink, TransactionMarkers, TransactionOutcome, TransactionShard, TransactionShardConfig,
 };
@@ -197,7 +197,7 @@ fn code(error: LogError) -> ErrorCode {
 impl Partition {
     fn new(partition: i32) -> Self {
         Self {
-            state: ProducerState::new(topic_partition(partition), 900_000, i32::MAX, BTreeSet::new()),
+            state: ProducerState::new(topic_partition(partition), i32::MAX, BTreeSet::new()),
             entries: Vec::new(),
         }
     }

@@ -49,12 +49,12 @@ pub enum TransactionVersion {
 impl TransactionVersion {
     pub const FEATURE_NAME: &'static str = "transaction.version";
 
-    pub fn finalized_in(image: &MetadataImage) -> Self {
+    pub(crate) fn finalized_in(image: &MetadataImage) -> Self {
         Self::from_level(image.features.level(Self::FEATURE_NAME))
     }
 
     /// A level above 2 does not occur: the cluster cannot finalize one that this node does not support.
-    pub fn from_level(level: i16) -> Self {
+    pub(crate) fn from_level(level: i16) -> Self {
         match level {
             ..=0 => Self::V0,
             1 => Self::V1,
@@ -71,7 +71,7 @@ impl TransactionVersion {
     }
 
     /// Version of a `TransactionLogValue`.
-    pub fn record_version(self) -> i16 {
+    pub(crate) fn record_version(self) -> i16 {
         self.level().min(1)
     }
 }
@@ -115,7 +115,7 @@ impl TransactionState {
     }
 
     /// True if the transaction is decided, but some of its markers may be missing.
-    pub fn is_prepared(self) -> bool {
+    pub(crate) fn is_prepared(self) -> bool {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
 
@@ -212,13 +212,13 @@ impl TransactionMetadata {
         ProducerIdAndEpoch::new(self.producer_id, self.producer_epoch)
     }
 
-    pub fn is_producer_epoch_exhausted(&self) -> bool {
+    pub(crate) fn is_producer_epoch_exhausted(&self) -> bool {
         is_epoch_exhausted(self.producer_epoch)
     }
 
     /// A transaction that was loaded gets its whole timeout from `loaded_ms` on. Its stored start proves
     /// nothing, because either the clock that wrote it or this node's clock may be wrong.
-    pub fn is_timed_out(&self, loaded_ms: MonotonicMs, now_ms: MonotonicMs) -> bool {
+    pub(crate) fn is_timed_out(&self, loaded_ms: MonotonicMs, now_ms: MonotonicMs) -> bool {
         self.state == Ongoing
             && self.timeout_ms != NO_TIMEOUT
             && now_ms - self.began_ms.unwrap_or(loaded_ms) > i64::from(self.timeout_ms)
@@ -307,7 +307,7 @@ impl TransactionMetadata {
     }
 
     /// Aborts the open transaction and raises the epoch, which fences its producer.
-    pub fn fence(
+    pub(crate) fn fence(
         &self,
         server_version: TransactionVersion,
         new_producer_id: Option<i64>,

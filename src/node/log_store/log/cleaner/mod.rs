@@ -310,12 +310,12 @@ impl LogManager {
     }
 
     /// The partitions that are skipped because their cleaning failed.
-    pub fn uncleanable_partitions(&self) -> Vec<TopicPartition> {
+    pub(crate) fn uncleanable_partitions(&self) -> Vec<TopicPartition> {
         self.cleaner.manager.uncleanable()
     }
 
     /// Bytes read and written by the last cleaning.
-    pub fn last_cleaning(&self) -> (u64, u64) {
+    pub(crate) fn last_cleaning(&self) -> (u64, u64) {
         let stats = *self.cleaner.last_stats.lock();
         (stats.bytes_read, stats.bytes_written)
     }

@@ -14,7 +14,7 @@ use kavka_telemetry::debug;
 const BOOT_MARKER: &str = ".kavka_boot";
 
 #[derive(Debug)]
-pub struct BootMarker {
+pub(crate) struct BootMarker {
     path: PathBuf,
     disk: Arc<dyn Disk>,
     /// True while the file exists.

@@ -57,7 +57,7 @@ impl LogDir {
     /// `decide` gets the partition's offset under the checkpoint's lock, and returns a new one, or `None`
     /// to keep it. The file is written at once if the offset in the file is higher than the resulting one.
     /// Otherwise the change may wait in memory until enough other changes have come together.
-    pub fn change_cleaned_to(
+    pub(crate) fn change_cleaned_to(
         &self,
         partition: &TopicPartition,
         decide: impl FnOnce(Option<i64>) -> Option<i64>,
@@ -82,7 +82,7 @@ impl LogDir {
     }
 
     /// Applies `change`, and writes the file if it differs from the result.
-    pub fn update_cleaner_checkpoint(
+    pub(crate) fn update_cleaner_checkpoint(
         &self,
         change: impl FnOnce(&mut PartitionOffsets),
     ) -> Result<(), LogError> {
@@ -99,7 +99,7 @@ impl LogDir {
 
     /// Writes the changes that wait. It leaves them to the next call if another thread has the checkpoint,
     /// because that thread may hang on this disk.
-    pub fn flush_cleaner_checkpoint(&self) -> Result<(), LogError> {
+    pub(crate) fn flush_cleaner_checkpoint(&self) -> Result<(), LogError> {
         let Some(mut cached) = self.cleaner_checkpoint.try_lock() else {
             return Ok(());
         };

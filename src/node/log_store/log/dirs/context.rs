@@ -25,7 +25,7 @@ use kavka_protocol::internal_topics::{
 const RECENT_CONFIGS_MAX: usize = 32;
 
 /// Which of a directory's checkpoint files a log wants written.
-pub enum Checkpoints<'a> {
+pub(crate) enum Checkpoints<'a> {
     TooHighFor(&'a TopicPartition),
     RecoveryPoints,
 }
@@ -37,7 +37,7 @@ pub(crate) type Checkpointer = Box<dyn Fn(&LogDir, Checkpoints<'_>) -> Result<()
 pub type TierPolicies = Box<dyn Fn(&str) -> Option<TierPolicy> + Send + Sync>;
 
 /// Says whether the topic of this name has a `max.message.bytes` of its own.
-pub type OwnLimits = Box<dyn Fn(&str) -> bool + Send + Sync>;
+pub(crate) type OwnLimits = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// Replaces the settings that would endanger one of the cluster's own topics.
 pub fn overrule_config(topic: &str, config: &mut LogConfig) {
@@ -65,15 +65,14 @@ pub struct LogContext {
     pub clock: Arc<dyn Clock>,
     pub cache: Arc<OpenFileCache>,
     pub(crate) boot_id: Option<String>,
-    pub max_transaction_timeout_ms: i32,
     pub producer_id_expiration_ms: AtomicI32,
     /// `kavka.durable.acks.enable`
     pub(crate) has_durable_acks: AtomicBool,
     /// Whether any of `log.dirs` was full at the last check.
     pub is_any_log_dir_full: AtomicBool,
     /// It is set before the logs are loaded, if the node has tiered storage.
-    pub tier_policies: OnceLock<TierPolicies>,
-    pub own_limits: OnceLock<OwnLimits>,
+    pub(crate) tier_policies: OnceLock<TierPolicies>,
+    pub(crate) own_limits: OnceLock<OwnLimits>,
     pub recovery: Arc<RecoveryProgress>,
     pub(crate) settings: SettingsByPartition,
     checkpointer: Checkpointer,
@@ -88,7 +87,7 @@ impl fmt::Debug for LogContext {
 }
 
 impl LogContext {
-    pub fn new(
+    pub(crate) fn new(
         disk: Arc<dyn Disk>,
         clock: Arc<dyn Clock>,
         config: &LogManagerConfig,
@@ -100,7 +99,6 @@ impl LogContext {
             boot_id: disk.boot_id(),
             disk,
             clock,
-            max_transaction_timeout_ms: config.max_transaction_timeout_ms,
             producer_id_expiration_ms: AtomicI32::new(config.producer_id_expiration_ms),
             has_durable_acks: AtomicBool::new(false),
             is_any_log_dir_full: AtomicBool::new(false),
@@ -115,7 +113,7 @@ impl LogContext {
 
     /// Returns the configuration that the partition's log is to use. Logs with equal configurations share one
     /// copy, because most nodes have only a few different ones.
-    pub fn share_config(&self, partition: &TopicPartition, mut config: LogConfig) -> Arc<LogConfig> {
+    pub(crate) fn share_config(&self, partition: &TopicPartition, mut config: LogConfig) -> Arc<LogConfig> {
         overrule_config(&partition.topic, &mut config);
         // The most recently used configuration comes first, and the least recently used one is dropped.
         let mut recent = self.recent_configs.lock();
@@ -150,7 +148,11 @@ impl LogContext {
 
     /// A log calls this after its offsets went down. With the old, higher recovery point, the next start
     /// would take newly appended records for durable.
-    pub fn rewrite_checkpoints(&self, log_dir: &LogDir, partition: &TopicPartition) -> Result<(), LogError> {
+    pub(crate) fn rewrite_checkpoints(
+        &self,
+        log_dir: &LogDir,
+        partition: &TopicPartition,
+    ) -> Result<(), LogError> {
         (self.checkpointer)(log_dir, Checkpoints::TooHighFor(partition))
     }
 

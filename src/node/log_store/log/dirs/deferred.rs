@@ -43,7 +43,7 @@ pub struct DeferredWork {
 }
 
 impl DeferredWork {
-    pub fn delete_at(&self, due_ms: MonotonicMs, deletion: Deletion) {
+    pub(crate) fn delete_at(&self, due_ms: MonotonicMs, deletion: Deletion) {
         let mut state = self.state.lock();
         let first_due_ms = state.deletions.keys().next().copied();
         if first_due_ms.is_none_or(|first_ms| due_ms < first_ms) {
@@ -55,7 +55,7 @@ impl DeferredWork {
 
     /// Asks for the log's rolled or damaged segments to be flushed, its unusable indexes to be rebuilt, and
     /// its inventory to be updated.
-    pub fn maintain_soon(&self, log: &Weak<UnifiedLog>) {
+    pub(crate) fn maintain_soon(&self, log: &Weak<UnifiedLog>) {
         let mut state = self.state.lock();
         if state.log_addresses.insert(log.as_ptr().addr()) {
             state.logs.push(Weak::clone(log));
@@ -70,7 +70,7 @@ impl DeferredWork {
         std::mem::replace(&mut state.deletions, later)
     }
 
-    pub fn take_logs(&self) -> Vec<Weak<UnifiedLog>> {
+    pub(crate) fn take_logs(&self) -> Vec<Weak<UnifiedLog>> {
         let mut state = self.state.lock();
         state.log_addresses = HashSet::new();
         std::mem::take(&mut state.logs)

@@ -65,20 +65,20 @@ impl Folder {
     }
 
     /// The topic's name is never shortened here, because a start reads it back.
-    pub fn future_name(topic_partition: &TopicPartition, unique: Uuid) -> String {
+    pub(crate) fn future_name(topic_partition: &TopicPartition, unique: Uuid) -> String {
         format!("{topic_partition}.{}-future", unique.simple())
     }
 
     /// A topic's name may be too long for the folder of a move (KAFKA-4893).
-    pub fn future_name_fits(topic_partition: &TopicPartition) -> bool {
+    pub(crate) fn future_name_fits(topic_partition: &TopicPartition) -> bool {
         Self::future_name(topic_partition, Uuid::nil()).len() <= NAME_LENGTH_MAX
     }
 
-    pub fn deleted_name(topic_partition: &TopicPartition, unique: Uuid) -> String {
+    pub(crate) fn deleted_name(topic_partition: &TopicPartition, unique: Uuid) -> String {
         Self::suffixed_name(topic_partition, &format!(".{}-delete", unique.simple()))
     }
 
-    pub fn stray_name(topic_partition: &TopicPartition, unique: Uuid) -> String {
+    pub(crate) fn stray_name(topic_partition: &TopicPartition, unique: Uuid) -> String {
         Self::suffixed_name(topic_partition, &format!(".{}-stray", unique.simple()))
     }
 

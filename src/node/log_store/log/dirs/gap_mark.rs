@@ -28,18 +28,18 @@ pub(crate) fn gap_mark_name() -> String {
 
 impl PartitionFiles {
     /// A damaged mark counts as none.
-    pub fn read_gap_mark(&self) -> Result<Option<i64>, LogError> {
+    pub(crate) fn read_gap_mark(&self) -> Result<Option<i64>, LogError> {
         let text = self.log_dir.read_text(&self.path(&gap_mark_name()))?;
         Ok(text.and_then(|text| offset_after(TEXT_BEFORE_OFFSET, &text)))
     }
 
     /// The mark is durable when this returns.
-    pub fn write_gap_mark(&self, offset: i64) -> Result<(), LogError> {
+    pub(crate) fn write_gap_mark(&self, offset: i64) -> Result<(), LogError> {
         let text = format!("{TEXT_BEFORE_OFFSET}{offset}\n");
         self.log_dir.write_text(&self.path(&gap_mark_name()), &text)
     }
 
-    pub fn remove_gap_mark(&self) -> Result<(), LogError> {
+    pub(crate) fn remove_gap_mark(&self) -> Result<(), LogError> {
         self.remove(&self.path(&gap_mark_name()))?;
         self.sync_folder()
     }

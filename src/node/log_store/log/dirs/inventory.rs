@@ -113,7 +113,7 @@ impl PartitionFiles {
 
     /// `text` is what [`Inventory::format`] has returned. The file is overwritten in place, because ext4
     /// writes out a file that a rename puts over another, which would slow a shutdown with many logs.
-    pub fn write_inventory(&self, partition: &TopicPartition, text: &str) -> Result<(), LogError> {
+    pub(crate) fn write_inventory(&self, partition: &TopicPartition, text: &str) -> Result<(), LogError> {
         let (path, text) = (self.path(&inventory_name()), add_checksum(partition, text));
         let written = self.disk().open(&path, OpenMode::Create).and_then(|file| {
             file.write_all_at(text.as_bytes(), 0)?;
@@ -123,7 +123,7 @@ impl PartitionFiles {
     }
 
     /// The removal is durable when this returns.
-    pub fn remove_inventory(&self) -> Result<(), LogError> {
+    pub(crate) fn remove_inventory(&self) -> Result<(), LogError> {
         self.remove(&self.path(&inventory_name()))?;
         self.sync_folder()
     }

@@ -76,7 +76,7 @@ pub struct LogDir {
     /// The queue of the directory's background thread.
     pub deferred: DeferredWork,
     /// A file by which the next start knows that even the unflushed records have survived in the page cache.
-    pub boot_marker: BootMarker,
+    pub(crate) boot_marker: BootMarker,
     pub(crate) lanes: Lanes,
 }
 
@@ -122,7 +122,7 @@ impl LogDir {
         self.failure.get()
     }
 
-    pub fn check_online(&self) -> Result<(), LogError> {
+    pub(crate) fn check_online(&self) -> Result<(), LogError> {
         if self.is_online() {
             Ok(())
         } else {
@@ -153,7 +153,7 @@ impl LogDir {
     }
 
     /// Takes the directory offline if a read failed because of I/O, but not because of a file's content.
-    pub fn scan_error(&self, path: &Path, operation: &'static str, error: ScanError) -> LogError {
+    pub(crate) fn scan_error(&self, path: &Path, operation: &'static str, error: ScanError) -> LogError {
         // `WouldBlock` ends a `no_wait::attempt`, whose result nobody looks at.
         let is_harmless = |kind| matches!(kind, io::ErrorKind::InvalidData | io::ErrorKind::WouldBlock);
         match error {
@@ -165,17 +165,17 @@ impl LogDir {
     }
 
     /// Notes that a folder was created or renamed.
-    pub fn mark_dirty(&self) {
+    pub(crate) fn mark_dirty(&self) {
         self.unsynced.mark();
     }
 
-    pub fn sync_if_dirty(&self) -> Result<(), LogError> {
+    pub(crate) fn sync_if_dirty(&self) -> Result<(), LogError> {
         let synced = self.unsynced.sync(|| self.disk.sync_dir(&self.path));
         synced.map_err(|error| self.fail(&self.path, "flushing", error))
     }
 
     /// Notes that the folder of a deleted log was renamed. A series of deletions shares one sync.
-    pub fn mark_deletion(&self) {
+    pub(crate) fn mark_deletion(&self) {
         self.mark_dirty();
         self.unsynced_deletions.mark();
     }
@@ -183,13 +183,13 @@ impl LogDir {
     /// Makes the new names of deleted logs durable. This must precede the removal of their files, a
     /// checkpoint without them, and a new log of the same name. Otherwise a power loss could bring back half
     /// a log, a log without its offsets, or two logs.
-    pub fn sync_deletions(&self) -> Result<(), LogError> {
+    pub(crate) fn sync_deletions(&self) -> Result<(), LogError> {
         self.unsynced_deletions.sync(|| self.sync_if_dirty())
     }
 
     /// Returns `None` if the file does not exist. One that the device cannot read comes back as damaged text,
     /// because each of these files can be rebuilt. If the whole device has failed, the next write shows that.
-    pub fn read_text(&self, path: &Path) -> Result<Option<String>, LogError> {
+    pub(crate) fn read_text(&self, path: &Path) -> Result<Option<String>, LogError> {
         match self.disk.read(path) {
             Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -202,7 +202,7 @@ impl LogDir {
     }
 
     /// Replaces a file atomically and durably.
-    pub fn write_text(&self, path: &Path, text: &str) -> Result<(), LogError> {
+    pub(crate) fn write_text(&self, path: &Path, text: &str) -> Result<(), LogError> {
         self.check_online()?;
         let written = self.disk.write_atomically(path, text.as_bytes());
         written.map_err(|error| self.write_failed(path, "writing", error))
@@ -216,7 +216,7 @@ impl LogDir {
     }
 
     /// A damaged checkpoint counts as empty, as in Kafka. That only makes the node repeat work.
-    pub fn read_checkpoint(&self, name: &str) -> Result<PartitionOffsets, LogError> {
+    pub(crate) fn read_checkpoint(&self, name: &str) -> Result<PartitionOffsets, LogError> {
         let path = self.path.join(name);
         let text = self.read_text(&path)?.unwrap_or_default();
         match parse_offsets(name, &text) {
@@ -228,20 +228,20 @@ impl LogDir {
         }
     }
 
-    pub fn write_checkpoint(&self, name: &str, offsets: &PartitionOffsets) -> Result<(), LogError> {
+    pub(crate) fn write_checkpoint(&self, name: &str, offsets: &PartitionOffsets) -> Result<(), LogError> {
         self.sync_deletions()?;
         let (path, text) = (self.path.join(name), format_offsets(name, offsets));
         self.with_reserve(|| self.write_text(&path, &text))
     }
 
-    pub fn has_checkpoint(&self, name: &str) -> bool {
+    pub(crate) fn has_checkpoint(&self, name: &str) -> bool {
         self.disk.exists(&self.path.join(name))
     }
 
     /// Writes, syncs and removes a tiny file in place of a checkpoint that has not changed, so that an idle
     /// broker still notices a dead disk. The file is the checkpoint's temporary one, so the caller must keep
     /// other writers of that checkpoint away.
-    pub fn probe_writing(&self, name: &str) -> Result<(), LogError> {
+    pub(crate) fn probe_writing(&self, name: &str) -> Result<(), LogError> {
         self.check_online()?;
         let path = self.path.join(format!("{name}.tmp"));
         let probe = || {

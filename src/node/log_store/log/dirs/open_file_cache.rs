@@ -94,7 +94,7 @@ impl FileHandle {
 
     /// The length of the file that has this handle's name now, which need not be the open one.
     /// `despite_rename` tries again if the folder was being renamed.
-    pub fn len_at_path(&self) -> io::Result<u64> {
+    pub(crate) fn len_at_path(&self) -> io::Result<u64> {
         let _opening = self.opening.lock();
         self.dir.despite_rename(|| self.disk().file_len(&self.path()))
     }
@@ -156,7 +156,7 @@ impl FileHandle {
     }
 
     /// Notes that the file needs a sync, and keeps the descriptor open for it. An earlier descriptor stays.
-    pub fn keep_until_synced(&self, file: Arc<dyn DiskFile>) {
+    pub(crate) fn keep_until_synced(&self, file: Arc<dyn DiskFile>) {
         self.unsynced.lock().get_or_insert(file);
     }
 
@@ -181,7 +181,7 @@ impl FileHandle {
     }
 
     /// A failed sync is final, because a retry could succeed without writing the lost pages.
-    pub fn check_no_sync_failed(&self) -> io::Result<()> {
+    pub(crate) fn check_no_sync_failed(&self) -> io::Result<()> {
         match self.sync_failure.get() {
             Some(error) => Err(io::Error::other(format!("a sync failed: {error}"))),
             None => Ok(()),
@@ -195,17 +195,17 @@ impl FileHandle {
     }
 
     /// Syncs the partition's folder, if a file was created, renamed or removed in it (`mark_dirty`).
-    pub fn sync_folder(&self) -> io::Result<()> {
+    pub(crate) fn sync_folder(&self) -> io::Result<()> {
         self.dir.sync_if_dirty(self.disk())
     }
 
     /// Sets the suffix of a file that does not exist yet.
-    pub fn set_suffix(&self, suffix: &'static str) {
+    pub(crate) fn set_suffix(&self, suffix: &'static str) {
         *self.suffix.lock() = suffix;
     }
 
     /// Renames the file. A missing file, such as an unneeded transaction index, is no error.
-    pub fn change_suffix(&self, suffix: &'static str) -> io::Result<()> {
+    pub(crate) fn change_suffix(&self, suffix: &'static str) -> io::Result<()> {
         let _opening = self.opening.lock();
         if *self.suffix.lock() == suffix {
             return Ok(());
@@ -214,7 +214,7 @@ impl FileHandle {
     }
 
     /// Gives the file its plain name if it still ends in `suffix`. Retention may have renamed it meanwhile.
-    pub fn remove_suffix(&self, suffix: &str) -> io::Result<()> {
+    pub(crate) fn remove_suffix(&self, suffix: &str) -> io::Result<()> {
         let _opening = self.opening.lock();
         if *self.suffix.lock() == suffix {
             self.rename_to("")?;
@@ -232,7 +232,7 @@ impl FileHandle {
     }
 
     /// Removes the file's name but keeps it readable until `remove`. Unlike a rename, this needs no space.
-    pub fn unlink(self: &Arc<Self>) -> io::Result<()> {
+    pub(crate) fn unlink(self: &Arc<Self>) -> io::Result<()> {
         self.is_unlinked.store(true, Ordering::Release);
         // Only an open file stays readable without its name. An inaccessible one is removed all the same.
         match self.get() {

@@ -93,7 +93,7 @@ impl PartitionDir {
     }
 
     /// Runs an operation on a path, and runs it again if a rename of the folder may have made it fail.
-    pub fn despite_rename<T>(&self, operation: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    pub(crate) fn despite_rename<T>(&self, operation: impl Fn() -> io::Result<T>) -> io::Result<T> {
         match operation() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 // Taking the lock waits for a rename that is under way.
@@ -105,7 +105,7 @@ impl PartitionDir {
     }
 
     /// Notes that a file was created, renamed or removed.
-    pub fn mark_dirty(&self) {
+    pub(crate) fn mark_dirty(&self) {
         self.unsynced.mark();
     }
 
@@ -113,7 +113,7 @@ impl PartitionDir {
         self.unsynced.is_marked()
     }
 
-    pub fn sync_if_dirty(&self, disk: &dyn Disk) -> io::Result<()> {
+    pub(crate) fn sync_if_dirty(&self, disk: &dyn Disk) -> io::Result<()> {
         self.unsynced
             .sync(|| self.despite_rename(|| disk.sync_dir(&self.path())))
     }
@@ -146,7 +146,7 @@ impl PartitionFiles {
         self.dir.path().join(name)
     }
 
-    pub fn path_of(&self, offset: i64, kind: FileKind) -> PathBuf {
+    pub(crate) fn path_of(&self, offset: i64, kind: FileKind) -> PathBuf {
         self.path(&file_name(offset, kind))
     }
 
@@ -156,7 +156,7 @@ impl PartitionFiles {
     }
 
     /// For `map_err`: any error except a full disk takes the log directory offline.
-    pub fn write_failed(
+    pub(crate) fn write_failed(
         &self,
         operation: &'static str,
         segment: &LogSegment,
@@ -184,7 +184,7 @@ impl PartitionFiles {
     }
 
     /// Syncs a small file if it exists. The next `sync_folder` then makes its name durable too.
-    pub fn sync_file(&self, path: &Path) -> Result<(), LogError> {
+    pub(crate) fn sync_file(&self, path: &Path) -> Result<(), LogError> {
         self.dir.mark_dirty();
         let opened = self.disk().open(path, OpenMode::Read);
         match opened.and_then(|file| file.sync_data()) {
@@ -201,12 +201,16 @@ impl PartitionFiles {
     }
 
     /// Makes the file names in the folder durable.
-    pub fn sync_folder(&self) -> Result<(), LogError> {
+    pub(crate) fn sync_folder(&self) -> Result<(), LogError> {
         let synced = self.dir.sync_if_dirty(self.disk());
         synced.map_err(|error| self.log_dir.fail(&self.dir.path(), "flushing", error))
     }
 
-    pub fn create_segment(&self, base_offset: i64, config: &LogConfig) -> Result<Arc<LogSegment>, LogError> {
+    pub(crate) fn create_segment(
+        &self,
+        base_offset: i64,
+        config: &LogConfig,
+    ) -> Result<Arc<LogSegment>, LogError> {
         let path = self.path_of(base_offset, FileKind::Log);
         let no_suffix = "";
         LogSegment::create(self, base_offset, config, no_suffix)
@@ -214,7 +218,7 @@ impl PartitionFiles {
     }
 
     /// Durably gives a segment's files another suffix.
-    pub fn rename_segment(&self, segment: &LogSegment, suffix: &'static str) -> Result<(), LogError> {
+    pub(crate) fn rename_segment(&self, segment: &LogSegment, suffix: &'static str) -> Result<(), LogError> {
         segment
             .change_suffix(suffix)
             .map_err(self.failed("renaming", segment))?;
@@ -222,7 +226,11 @@ impl PartitionFiles {
     }
 
     /// Renames a segment's files to `.deleted`. Readers can use them for `file.delete.delay.ms` more.
-    pub fn delete_segment(&self, segment: &Arc<LogSegment>, config: &LogConfig) -> Result<(), LogError> {
+    pub(crate) fn delete_segment(
+        &self,
+        segment: &Arc<LogSegment>,
+        config: &LogConfig,
+    ) -> Result<(), LogError> {
         let renamed = match segment.change_suffix(DELETED_SUFFIX) {
             // A full disk may have no room for the longer names, so the files are removed at once.
             Err(error) if is_no_space(&error) => segment.handles().try_for_each(FileHandle::unlink),

@@ -52,7 +52,7 @@ impl LogDir {
     /// Handles a failed write. On a full disk the caller must leave everything as it was, so that the write
     /// can be retried. A failed sync cannot be retried, because its pages may be lost: its caller uses
     /// `fail`, which takes the directory offline.
-    pub fn write_failed(&self, path: &Path, operation: &'static str, source: io::Error) -> LogError {
+    pub(crate) fn write_failed(&self, path: &Path, operation: &'static str, source: io::Error) -> LogError {
         if !is_no_space(&source) {
             return self.fail(path, operation, source);
         }
@@ -118,7 +118,7 @@ impl LogDir {
     }
 
     /// Fails while the directory is full.
-    pub fn check_space(&self, clock: &dyn Clock) -> Result<(), LogError> {
+    pub(crate) fn check_space(&self, clock: &dyn Clock) -> Result<(), LogError> {
         let next_probe_ms = &self.space.next_probe_ms;
         if self.is_full() && clock.monotonic_ms() >= next_probe_ms.load(Ordering::Relaxed) {
             let interval_ms = match self.is_full_despite_free_bytes() {
@@ -228,7 +228,7 @@ impl LogDir {
         }
     }
 
-    pub fn has_plenty_of_space(&self) -> bool {
+    pub(crate) fn has_plenty_of_space(&self) -> bool {
         let min_free = self.space.min_free_bytes.load(Ordering::Relaxed);
         let needed = min_free.saturating_add(PLENTY_BYTES);
         !self.is_full() && self.free_bytes().is_some_and(|free| free >= needed)

@@ -22,7 +22,7 @@ pub(crate) fn start_note_name() -> String {
 
 impl PartitionFiles {
     /// A note that is damaged, or of another boot, counts as none. That of 0.3.0 has no line with a checksum.
-    pub fn read_start_note(&self, partition: &TopicPartition) -> Result<Option<i64>, LogError> {
+    pub(crate) fn read_start_note(&self, partition: &TopicPartition) -> Result<Option<i64>, LogError> {
         let Some(before) = self.text_before_noted_start() else {
             return Ok(None);
         };
@@ -30,7 +30,7 @@ impl PartitionFiles {
         Ok(text.and_then(|text| offset_after(&before, strip_checksum(partition, &text).unwrap_or(&text))))
     }
 
-    pub fn write_start_note(&self, partition: &TopicPartition, offset: i64) -> Result<(), LogError> {
+    pub(crate) fn write_start_note(&self, partition: &TopicPartition, offset: i64) -> Result<(), LogError> {
         let Some(before) = self.text_before_noted_start() else {
             return Ok(());
         };
@@ -38,7 +38,7 @@ impl PartitionFiles {
         self.replace(&self.path(&start_note_name()), text.as_bytes())
     }
 
-    pub fn remove_start_note(&self) -> Result<(), LogError> {
+    pub(crate) fn remove_start_note(&self) -> Result<(), LogError> {
         self.remove(&self.path(&start_note_name()))
     }
 

@@ -89,7 +89,7 @@ impl LogDir {
     }
 
     /// Notes the ids of logs that exist already. The logs of former topics must be gone for good.
-    pub fn correct_topic_ids(&self, found: BTreeMap<String, Uuid>) -> Result<(), LogError> {
+    pub(crate) fn correct_topic_ids(&self, found: BTreeMap<String, Uuid>) -> Result<(), LogError> {
         self.with_topic_ids(|noted| {
             if found.iter().any(|(topic, id)| noted.ids.get(topic) != Some(id)) {
                 noted.ids.extend(found);
@@ -100,7 +100,7 @@ impl LogDir {
         })
     }
 
-    pub fn discard_topic_ids(&self) -> Result<(), LogError> {
+    pub(crate) fn discard_topic_ids(&self) -> Result<(), LogError> {
         let mut cached = self.topic_ids.lock();
         *cached = None;
         self.remove_durably(TOPIC_IDS)

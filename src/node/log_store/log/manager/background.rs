@@ -282,13 +282,15 @@ impl LogManager {
         }
     }
 
-    pub fn run_flush(&self, now_ms: MonotonicMs) {
+    #[cfg(test)]
+    pub(crate) fn run_flush(&self, now_ms: MonotonicMs) {
         for dir in self.all_dirs() {
             self.flush_in(&dir, || now_ms, |_| {});
         }
     }
 
-    pub fn run_roll_flushes(&self) {
+    #[cfg(test)]
+    pub(crate) fn run_roll_flushes(&self) {
         for dir in self.all_dirs() {
             maintain_logs(&dir.dir, |_| {});
         }

@@ -199,13 +199,13 @@ impl LogManager {
         self.checkpoint_all(HIGH_WATERMARK_CHECKPOINT)
     }
 
-    #[cfg(any(test, feature = "testing"))]
-    pub fn checkpoint_recovery_points(&self) -> Result<(), LogError> {
+    #[cfg(test)]
+    pub(crate) fn checkpoint_recovery_points(&self) -> Result<(), LogError> {
         self.checkpoint_all(RECOVERY_POINT_CHECKPOINT)
     }
 
-    #[cfg(any(test, feature = "testing"))]
-    pub fn checkpoint_log_start_offsets(&self) -> Result<(), LogError> {
+    #[cfg(test)]
+    pub(crate) fn checkpoint_log_start_offsets(&self) -> Result<(), LogError> {
         self.checkpoint_all(LOG_START_OFFSET_CHECKPOINT)
     }
 

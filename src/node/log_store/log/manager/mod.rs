@@ -69,8 +69,6 @@ pub struct LogManagerConfig {
     pub offline_dirs: Vec<PathBuf>,
     /// `num.recovery.threads.per.data.dir`
     pub recovery_threads_per_data_dir: usize,
-    /// `transaction.max.timeout.ms`
-    pub max_transaction_timeout_ms: i32,
     pub producer_id_expiration_ms: i32,
     /// How many files the logs may keep open.
     pub max_open_files: usize,
@@ -86,7 +84,6 @@ impl LogManagerConfig {
             log_dirs,
             offline_dirs: Vec::new(),
             recovery_threads_per_data_dir: 2,
-            max_transaction_timeout_ms: 900_000,
             producer_id_expiration_ms: 86_400_000,
             max_open_files: 8_000,
             reserve_bytes: Some(0),

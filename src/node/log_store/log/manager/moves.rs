@@ -32,7 +32,7 @@ use kavka_telemetry::{info, warn};
 const PREFERRED_MAX: usize = 10_000;
 
 /// Tells whether the metadata assigns a log to the directory in which it lies.
-pub struct IsAssigned(Box<dyn Fn(&UnifiedLog) -> bool + Send + Sync>);
+pub(crate) struct IsAssigned(Box<dyn Fn(&UnifiedLog) -> bool + Send + Sync>);
 
 impl fmt::Debug for IsAssigned {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -143,8 +143,8 @@ impl LogManager {
     }
 
     /// The number of damaged ranges in all logs.
-    #[cfg(any(test, feature = "testing"))]
-    pub fn damaged_range_count(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn damaged_range_count(&self) -> usize {
         self.all_logs().iter().map(|log| log.damaged_ranges().len()).sum()
     }
 }

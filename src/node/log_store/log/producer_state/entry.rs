@@ -18,7 +18,7 @@ pub struct BatchMetadata {
 }
 
 impl BatchMetadata {
-    pub fn first_sequence(&self) -> i32 {
+    pub(crate) fn first_sequence(&self) -> i32 {
         decrement_sequence(self.last_sequence, self.offset_delta)
     }
 
@@ -139,7 +139,7 @@ impl ProducerStateEntry {
             .map_or(NO_SEQUENCE, |batch| batch.last_sequence)
     }
 
-    pub fn last_data_offset(&self) -> i64 {
+    pub(crate) fn last_data_offset(&self) -> i64 {
         self.batches.last().map_or(NO_OFFSET, |batch| batch.last_offset)
     }
 

@@ -33,7 +33,7 @@ impl PartitionFiles {
         Ok(())
     }
 
-    pub fn remove_snapshot(&self, state: &mut ProducerState, offset: i64) -> Result<(), LogError> {
+    pub(crate) fn remove_snapshot(&self, state: &mut ProducerState, offset: i64) -> Result<(), LogError> {
         if state.remove_snapshot(offset) {
             self.remove(&self.path_of(offset, FileKind::ProducerSnapshot))?;
         }
@@ -66,7 +66,7 @@ impl PartitionFiles {
     /// Rebuilds the state of a log that holds `offsets` (Kafka's rebuildProducerState). It leaves snapshots
     /// at the end and at the base offsets of the last two segments, where a later truncation is likely to
     /// need one.
-    pub fn rebuild_producers(
+    pub(crate) fn rebuild_producers(
         &self,
         state: &mut ProducerState,
         segments: &[Arc<LogSegment>],
@@ -81,7 +81,7 @@ impl PartitionFiles {
 
     /// Like `rebuild_producers`, at a start. Kafka's clean shutdown leaves a snapshot if the log has any
     /// producers, so with `has_all_snapshots` a log without one is not read.
-    pub fn load_producers(
+    pub(crate) fn load_producers(
         &self,
         state: &mut ProducerState,
         segments: &[Arc<LogSegment>],
@@ -147,7 +147,7 @@ impl PartitionFiles {
 
     /// Fills a new `state` with the producers at `end_offset`, where `segments` end, and writes no snapshot.
     /// Tiered storage needs that state when it uploads a segment.
-    pub fn replay_producers(
+    pub(crate) fn replay_producers(
         &self,
         state: &mut ProducerState,
         segments: &[Arc<LogSegment>],

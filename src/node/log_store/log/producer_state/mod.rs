@@ -38,12 +38,9 @@ pub use entry::{BatchMetadata, BatchStart, ProducerStateEntry};
 /// The number of producers that one call of `expire_some` examines.
 const EXPIRED_AT_ONCE_MAX: usize = 10_000;
 
-/// A transaction is late this long after `transaction.max.timeout.ms`.
-const LATE_TRANSACTION_BUFFER_MS: i64 = 5 * 60 * 1000;
-
 /// A transaction that this log holds records of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TxnMetadata {
+pub(crate) struct TxnMetadata {
     pub producer_id: i64,
     pub first_offset: LogOffsetMetadata,
     /// The offset of its marker once that is written.
@@ -63,7 +60,6 @@ pub struct CompletedTxn {
 #[derive(Debug)]
 pub struct ProducerState {
     topic_partition: TopicPartition,
-    max_transaction_timeout_ms: i64,
     producer_id_expiration_ms: i64,
     /// Entries are boxed, because ascending ids leave the nodes of the tree half empty.
     producers: BTreeMap<i64, Box<ProducerStateEntry>>,
@@ -81,13 +77,11 @@ pub struct ProducerState {
 impl ProducerState {
     pub fn new(
         topic_partition: TopicPartition,
-        max_transaction_timeout_ms: i32,
         producer_id_expiration_ms: i32,
         snapshots: BTreeSet<i64>,
     ) -> Self {
         Self {
             topic_partition,
-            max_transaction_timeout_ms: i64::from(max_transaction_timeout_ms),
             producer_id_expiration_ms: i64::from(producer_id_expiration_ms),
             producers: BTreeMap::new(),
             ongoing_txns: BTreeMap::new(),
@@ -99,12 +93,8 @@ impl ProducerState {
         }
     }
 
-    pub fn map_end_offset(&self) -> i64 {
+    pub(crate) fn map_end_offset(&self) -> i64 {
         self.map_end_offset
-    }
-
-    pub fn last_snapshot_offset(&self) -> i64 {
-        self.last_snapshot_offset
     }
 
     pub fn snapshots(&self) -> &BTreeSet<i64> {
@@ -184,7 +174,7 @@ impl ProducerState {
         &mut self.verifications
     }
 
-    pub fn has_ongoing_transaction(&self, producer_id: i64) -> bool {
+    pub(crate) fn has_ongoing_transaction(&self, producer_id: i64) -> bool {
         self.entry(producer_id)
             .is_some_and(|entry| entry.current_txn_first_offset().is_some())
     }
@@ -204,15 +194,6 @@ impl ProducerState {
     #[cfg(any(test, feature = "testing"))]
     pub fn ongoing_first_offsets(&self) -> Vec<i64> {
         self.ongoing_txns.keys().copied().collect()
-    }
-
-    /// True if the oldest open transaction should have been aborted long ago.
-    pub fn has_late_transaction(&self, now_ms: i64) -> bool {
-        let late_after_ms = self.max_transaction_timeout_ms + LATE_TRANSACTION_BUFFER_MS;
-        self.oldest_open_transaction().is_some_and(|entry| {
-            let has_timestamp = entry.last_timestamp > 0;
-            has_timestamp && now_ms.saturating_sub(entry.last_timestamp) > late_after_ms
-        })
     }
 
     /// Begins an append: the result checks and collects a producer's batches, and `update` then applies it.
@@ -250,7 +231,7 @@ impl ProducerState {
         }
     }
 
-    pub fn update_map_end_offset(&mut self, offset: i64) {
+    pub(crate) fn update_map_end_offset(&mut self, offset: i64) {
         self.map_end_offset = offset;
     }
 
@@ -277,7 +258,7 @@ impl ProducerState {
     }
 
     /// The first offset of the oldest transaction that is open or whose marker is not yet replicated.
-    pub fn first_unstable_offset(&self) -> Option<LogOffsetMetadata> {
+    pub(crate) fn first_unstable_offset(&self) -> Option<LogOffsetMetadata> {
         let unreplicated = self.unreplicated_txns.values().next().map(|txn| txn.first_offset);
         let ongoing = self.ongoing_txns.values().next().map(|txn| txn.first_offset);
         match (unreplicated, ongoing) {
@@ -308,7 +289,7 @@ impl ProducerState {
     /// Expires producers among the next few after the id `after`, so that the log's lock is held only
     /// briefly. The caller begins with `None`, and passes each result as the next `after`. The result is
     /// `None` when all producers are done, and that last call also drops the expired verifications.
-    pub fn expire_some(&mut self, after: Option<i64>, now_ms: i64) -> Option<i64> {
+    pub(crate) fn expire_some(&mut self, after: Option<i64>, now_ms: i64) -> Option<i64> {
         let ids = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let (mut last, mut expired) = (None, Vec::new());
         for (producer_id, entry) in self.producers.range(ids).take(EXPIRED_AT_ONCE_MAX) {
@@ -351,7 +332,7 @@ impl ProducerState {
     }
 
     /// Forgets all producers, before the log is replayed from its start.
-    pub fn start_empty(&mut self, log_start_offset: i64) {
+    pub(crate) fn start_empty(&mut self, log_start_offset: i64) {
         self.clear();
         self.last_snapshot_offset = log_start_offset;
         self.map_end_offset = log_start_offset;
@@ -371,7 +352,7 @@ impl ProducerState {
         self.map_end_offset = offset;
     }
 
-    pub fn on_log_start_offset_incremented(&mut self, log_start_offset: i64) {
+    pub(crate) fn on_log_start_offset_incremented(&mut self, log_start_offset: i64) {
         // A transaction whose marker is deleted no longer holds back the last stable offset.
         self.on_high_watermark_updated(log_start_offset);
         self.map_end_offset = self.map_end_offset.max(log_start_offset);
@@ -379,11 +360,11 @@ impl ProducerState {
     }
 
     /// The offset for a new snapshot, or `None` if the last one is up to date.
-    pub fn snapshot_due(&self) -> Option<i64> {
+    pub(crate) fn snapshot_due(&self) -> Option<i64> {
         (self.map_end_offset > self.last_snapshot_offset).then_some(self.map_end_offset)
     }
 
-    pub fn on_snapshot_taken(&mut self, offset: i64) {
+    pub(crate) fn on_snapshot_taken(&mut self, offset: i64) {
         self.snapshots.insert(offset);
         self.last_snapshot_offset = offset;
     }
@@ -394,13 +375,13 @@ impl ProducerState {
     }
 
     /// Forgets a snapshot. Returns true if it was known, and the caller must delete its file.
-    pub fn remove_snapshot(&mut self, offset: i64) -> bool {
+    pub(crate) fn remove_snapshot(&mut self, offset: i64) -> bool {
         self.snapshots.remove(&offset)
     }
 
     /// Returns the snapshots that a start removes. A snapshot at a segment's base offset stays. So does the
     /// newest snapshot if it lies above the last base offset, because a clean shutdown wrote it.
-    pub fn stray_snapshots(snapshots: &BTreeSet<i64>, segment_base_offsets: &[i64]) -> Vec<i64> {
+    pub(crate) fn stray_snapshots(snapshots: &BTreeSet<i64>, segment_base_offsets: &[i64]) -> Vec<i64> {
         let mut strays: Vec<i64> = snapshots
             .iter()
             .copied()

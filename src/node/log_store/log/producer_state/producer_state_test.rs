@@ -9,7 +9,7 @@ const NOW: i64 = 1_700_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
 
 fn state() -> ProducerState {
-    ProducerState::new(TopicPartition::new("t", 0), 900_000, 86_400_000, BTreeSet::new())
+    ProducerState::new(TopicPartition::new("t", 0), 86_400_000, BTreeSet::new())
 }
 
 fn data(epoch: i16, sequence: i32, offset: i64, count: i32) -> BatchHeader {
@@ -276,8 +276,6 @@ fn idle_producers_expire_but_not_in_a_transaction() {
         state.entries().map(|entry| entry.producer_id).collect::<Vec<_>>(),
         [8]
     );
-    assert!(!state.has_late_transaction(NOW + 900_000 + 300_000));
-    assert!(state.has_late_transaction(NOW + 900_000 + 300_001));
 }
 
 #[test]
@@ -454,7 +452,7 @@ fn million_idle_producers_take_less_than_150_mb_and_expire_without_a_long_wait()
 
 impl ProducerState {
     /// All at once; see `expire_some`.
-    pub fn remove_expired_producers(&mut self, now_ms: i64) {
+    pub(crate) fn remove_expired_producers(&mut self, now_ms: i64) {
         let mut after = None;
         loop {
             after = self.expire_some(after, now_ms);

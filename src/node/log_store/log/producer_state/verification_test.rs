@@ -11,12 +11,7 @@ const NOW: i64 = 1_700_000_000_000;
 const EXPIRATION_MS: i32 = 86_400_000;
 
 fn state() -> ProducerState {
-    ProducerState::new(
-        TopicPartition::new("t", 0),
-        900_000,
-        EXPIRATION_MS,
-        BTreeSet::new(),
-    )
+    ProducerState::new(TopicPartition::new("t", 0), EXPIRATION_MS, BTreeSet::new())
 }
 
 fn batch(producer_epoch: i16, base_sequence: i32, offset: i64, attributes: i16) -> BatchHeader {

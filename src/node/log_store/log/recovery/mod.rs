@@ -255,7 +255,6 @@ impl LogLoader {
         let context = &self.files.context;
         ProducerState::new(
             self.topic_partition.clone(),
-            context.max_transaction_timeout_ms,
             context.producer_id_expiration_ms.load(Ordering::Relaxed),
             self.snapshots.clone(),
         )

@@ -41,14 +41,14 @@ pub struct DamagedRange {
     pub offsets: Range<i64>,
 }
 
-pub enum Scanned {
+pub(crate) enum Scanned {
     Sound(PlacedBatch, Bytes),
     Damaged(DamagedRange),
 }
 
 /// Walks over a segment and checks every batch. `unless_damaged(..)?.flatten()` passes an I/O error on, and
 /// gives `None` both for bytes that are no batch and at the end of the file.
-pub struct CheckingScanner {
+pub(crate) struct CheckingScanner {
     scanner: BatchScanner,
     /// The offsets that the remaining batches may have.
     offsets: Range<i64>,
@@ -231,7 +231,7 @@ pub(crate) fn has_odd_epoch(header: &BatchHeader, epochs: &LeaderEpochCache) -> 
 impl LogSegment {
     /// Starts a checked walk at `position`, for a log whose epochs are not known. A batch that reaches
     /// `end_offset` counts as damaged.
-    pub fn check_from(&self, position: u64, end_offset: i64) -> io::Result<CheckingScanner> {
+    pub(crate) fn check_from(&self, position: u64, end_offset: i64) -> io::Result<CheckingScanner> {
         let extent = Extent {
             end_position: self.size(),
             end_offset,
@@ -329,7 +329,7 @@ impl LogSegment {
     }
 
     /// Remembers a damaged range and tells the operator. Returns false if the range was known.
-    pub fn report_damage(&self, range: DamagedRange) -> bool {
+    pub(crate) fn report_damage(&self, range: DamagedRange) -> bool {
         {
             let damage = &mut self.state.lock().damage;
             if damage.iter().any(|known| known.bytes == range.bytes) {

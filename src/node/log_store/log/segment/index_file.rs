@@ -85,7 +85,7 @@ impl<const N: usize> CachedEntries<N> {
 
 /// The entries on both sides of a search's target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Neighbours<const N: usize> {
+pub(crate) struct Neighbours<const N: usize> {
     /// The last entry at or before the target, and its slot.
     pub before: Option<(usize, [u8; N])>,
     pub after: Option<[u8; N]>,
@@ -134,13 +134,13 @@ impl<const N: usize> IndexFile<N> {
         }
     }
 
-    pub fn expect_entries(&self, entries: usize) {
+    pub(crate) fn expect_entries(&self, entries: usize) {
         self.expected.store(entries, Ordering::Release);
     }
 
     /// Like `entries`, but for a file that was not read yet it gives the number that is expected. If none is,
     /// the file's present length counts from now on.
-    pub fn count_without_reading(&self) -> usize {
+    pub(crate) fn count_without_reading(&self) -> usize {
         let entries = self.entries.load(Ordering::Acquire);
         if entries != UNKNOWN {
             return entries;
@@ -216,7 +216,7 @@ impl<const N: usize> IndexFile<N> {
     }
 
     #[cfg(test)]
-    pub fn read_entry(&self, slot: usize) -> io::Result<[u8; N]> {
+    pub(crate) fn read_entry(&self, slot: usize) -> io::Result<[u8; N]> {
         // This loads the file. The count is read again under the lock.
         self.entries()?;
         {
@@ -285,7 +285,7 @@ impl<const N: usize> IndexFile<N> {
 
     /// Finds the entries around a target. `guess` estimates its slot from the last entry and the number of
     /// entries. Entries are usually spread evenly, and then one read is enough.
-    pub fn find_around(
+    pub(crate) fn find_around(
         &self,
         guess: impl FnOnce(&[u8; N], usize) -> usize,
         is_at_or_before: impl Fn(&[u8; N]) -> bool,
@@ -402,7 +402,7 @@ impl<const N: usize> IndexFile<N> {
     }
 
     /// Writes the unwritten entries, and cuts off the zeros of Kafka's preallocation.
-    pub fn trim_to_valid_size(&self) -> io::Result<()> {
+    pub(crate) fn trim_to_valid_size(&self) -> io::Result<()> {
         let expected = (self.entries()? * N) as u64;
         self.write_unwritten(&mut self.cached.lock())?;
         if self.handle.file_len()? != expected {
@@ -412,7 +412,7 @@ impl<const N: usize> IndexFile<N> {
     }
 
     /// If the disk is full, this fails and the entries stay in memory, still unwritten.
-    pub fn write_pending(&self) -> io::Result<()> {
+    pub(crate) fn write_pending(&self) -> io::Result<()> {
         self.write_unwritten(&mut self.cached.lock())
     }
 

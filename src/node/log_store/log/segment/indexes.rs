@@ -44,24 +44,24 @@ impl LogSegment {
         applies
     }
 
-    pub fn mark_indexes_unsynced(&self) {
+    pub(crate) fn mark_indexes_unsynced(&self) {
         self.change_index_state(IndexState::Synced, IndexState::Unsynced);
     }
 
-    pub fn mark_indexes_unusable(&self) {
+    pub(crate) fn mark_indexes_unusable(&self) {
         self.state.lock().indexes = IndexState::Unusable;
     }
 
-    pub fn has_unsynced_indexes(&self) -> bool {
+    pub(crate) fn has_unsynced_indexes(&self) -> bool {
         self.state.lock().indexes != IndexState::Synced
     }
 
-    pub fn has_unusable_indexes(&self) -> bool {
+    pub(crate) fn has_unusable_indexes(&self) -> bool {
         self.state.lock().indexes == IndexState::Unusable
     }
 
     /// True if the segment is empty but its index files are not. A crash can undo an unsynced truncation.
-    pub fn has_stale_indexes(&self) -> io::Result<bool> {
+    pub(crate) fn has_stale_indexes(&self) -> io::Result<bool> {
         Ok(self.size() == 0
             && (self.offset_index.file().handle().file_len()? > 0
                 || self.time_index.file().handle().file_len()? > 0))
@@ -83,7 +83,7 @@ impl LogSegment {
     }
 
     /// The sizes of the offset index and the time index in bytes.
-    pub fn index_sizes(&self) -> io::Result<(usize, usize)> {
+    pub(crate) fn index_sizes(&self) -> io::Result<(usize, usize)> {
         let sizes = || Ok((self.offset_index.file().size()?, self.time_index.file().size()?));
         Ok(self.with_indexes(sizes)?.unwrap_or_default())
     }
@@ -91,7 +91,7 @@ impl LogSegment {
     /// As in Kafka, the batch gets index entries if more than `index.interval.bytes` lie between the last
     /// indexed batch and this one. The caller carries `max`, the segment's largest timestamp so far, from
     /// batch to batch, and this method raises it if the batch has a larger one.
-    pub fn index_batch(&self, batch: &PlacedBatch, max: &mut TimestampOffset) -> io::Result<()> {
+    pub(crate) fn index_batch(&self, batch: &PlacedBatch, max: &mut TimestampOffset) -> io::Result<()> {
         max.raise_to(&batch.header);
         let mut distance = self.state.lock().bytes_since_index_entry;
         if distance > self.index_interval_bytes {
@@ -114,7 +114,7 @@ impl LogSegment {
 
     /// Gives the time index its last entry, the segment's largest timestamp, and writes both indexes. On a
     /// full disk this fails, and the entries wait in memory for `flush_indexes`.
-    pub fn seal_indexes(&self) -> io::Result<()> {
+    pub(crate) fn seal_indexes(&self) -> io::Result<()> {
         let max = self.max_timestamp()?;
         self.with_indexes(|| {
             if self.size() > 0 {
@@ -133,7 +133,7 @@ impl LogSegment {
     ///
     /// `is_durable` says that the segment lies below the recovery point, where the next start would not
     /// repeat an interrupted recovery.
-    pub fn start_recovery(&self, is_durable: bool) -> io::Result<()> {
+    pub(crate) fn start_recovery(&self, is_durable: bool) -> io::Result<()> {
         if self.size() >= PREALLOCATE_FROM {
             // A killed process may have left disk space preallocated behind the end of a file of this size.
             self.state.lock().tail = FileTail::Unknown;
@@ -159,7 +159,7 @@ impl LogSegment {
 
     /// Empties the offset index and the time index. The caller passes each batch to `index_batch`, and then
     /// calls `flush_indexes`.
-    pub fn start_rebuild(&self) -> io::Result<()> {
+    pub(crate) fn start_rebuild(&self) -> io::Result<()> {
         self.remove_offset_index()?;
         self.offset_index.file().handle().set_suffix(REBUILT_SUFFIX);
         self.offset_index.file().create()?;
@@ -178,7 +178,7 @@ impl LogSegment {
 
     /// Writes the entries that wait in memory. If the indexes are unusable, it removes the offset index
     /// instead, so that the next start rebuilds them.
-    pub fn write_pending_entries(&self) -> io::Result<()> {
+    pub(crate) fn write_pending_entries(&self) -> io::Result<()> {
         self.handles()
             .try_for_each(|handle| handle.check_no_sync_failed())?;
         self.txn_index.write_pending()?;
@@ -193,7 +193,7 @@ impl LogSegment {
     }
 
     /// Makes all three indexes durable.
-    pub fn flush_indexes(&self) -> io::Result<()> {
+    pub(crate) fn flush_indexes(&self) -> io::Result<()> {
         self.write_pending_entries()?;
         // The state becomes `Synced` before the sync, so that an entry that is added meanwhile makes it
         // `Unsynced` again.

@@ -99,8 +99,8 @@ pub struct LogSegment {
     base_offset: i64,
     log: Arc<FileHandle>,
     pub offset_index: OffsetIndex,
-    pub time_index: TimeIndex,
-    pub txn_index: TransactionIndex,
+    pub(crate) time_index: TimeIndex,
+    pub(crate) txn_index: TransactionIndex,
     size: AtomicU64,
     /// Where the last append began, since that is what most fetches ask for. See `read`.
     last_append: LastAppend,
@@ -193,7 +193,7 @@ impl LogSegment {
         self.size.load(Ordering::Acquire)
     }
 
-    pub fn log_handle(&self) -> &Arc<FileHandle> {
+    pub(crate) fn log_handle(&self) -> &Arc<FileHandle> {
         &self.log
     }
 
@@ -206,7 +206,7 @@ impl LogSegment {
     }
 
     /// True if the indexes can store `offset`. They hold its distance from the base offset in an i32.
-    pub fn fits(&self, offset: i64) -> bool {
+    pub(crate) fn fits(&self, offset: i64) -> bool {
         fits_in_segment(self.base_offset, offset)
     }
 
@@ -274,7 +274,7 @@ impl LogSegment {
 
     /// Preallocates disk space before an append of `length` bytes. Allocating page by page would be a quarter
     /// of the cost of a write.
-    pub fn preallocate(&self, length: u64, has_plenty_of_space: impl FnOnce() -> bool) {
+    pub(crate) fn preallocate(&self, length: u64, has_plenty_of_space: impl FnOnce() -> bool) {
         let size = self.size();
         let from = match self.state.lock().tail {
             FileTail::Nothing if size >= PREALLOCATE_FROM => size,
@@ -294,12 +294,12 @@ impl LogSegment {
         self.state.lock().tail = tail;
     }
 
-    pub fn has_preallocated_space(&self) -> bool {
+    pub(crate) fn has_preallocated_space(&self) -> bool {
         let tail = self.state.lock().tail;
         matches!(tail, FileTail::Preallocated(_) | FileTail::Unknown)
     }
 
-    pub fn release_preallocated_space(&self) -> io::Result<()> {
+    pub(crate) fn release_preallocated_space(&self) -> io::Result<()> {
         let tail = self.state.lock().tail;
         match tail {
             FileTail::Nothing | FileTail::Torn => Ok(()),
@@ -314,13 +314,13 @@ impl LogSegment {
     }
 
     /// True if nothing was appended since the previous call.
-    pub fn check_idle(&self) -> bool {
+    pub(crate) fn check_idle(&self) -> bool {
         let size = self.size();
         self.state.lock().size_at_idle_check.replace(size) == Some(size)
     }
 
     /// True if this append must go to a new segment.
-    pub fn should_roll(
+    pub(crate) fn should_roll(
         &self,
         config: &LogConfig,
         append: &LogAppendInfo,
@@ -365,7 +365,7 @@ impl LogSegment {
 
     /// Seals the active segment at a shutdown. Every append sets `max_timestamp`. While that is `None`, this
     /// process has not appended to the segment, so the segment is sealed already.
-    pub fn seal_if_used(&self) -> io::Result<()> {
+    pub(crate) fn seal_if_used(&self) -> io::Result<()> {
         if self.state.lock().max_timestamp.is_some() {
             self.seal()?;
         }
@@ -374,7 +374,7 @@ impl LogSegment {
 
     /// Returns the first offset and the position from which a truncation to `offset` removes everything.
     /// It changes nothing, so damage that it meets cannot leave a truncation half done.
-    pub fn find_cut(&self, offset: i64) -> Result<(i64, u64), ScanError> {
+    pub(crate) fn find_cut(&self, offset: i64) -> Result<(i64, u64), ScanError> {
         // If `offset` lies in a damaged range, the cut moves down to the start of that range. Otherwise the
         // log would end within the range, and the range's lower part would no longer be known as lost. A gap
         // is a damaged range without bytes. `translate_offset` reports no gaps, so they are looked for here.
@@ -433,7 +433,7 @@ impl LogSegment {
     }
 
     /// Makes the records durable.
-    pub fn flush_log(&self) -> io::Result<()> {
+    pub(crate) fn flush_log(&self) -> io::Result<()> {
         self.log.sync()
     }
 
@@ -450,7 +450,7 @@ impl LogSegment {
 
     /// Fails if the `.log` file was removed or replaced. Writes to the open file would still succeed, but
     /// the records would vanish with the process.
-    pub fn check_still_in_place(&self) -> io::Result<()> {
+    pub(crate) fn check_still_in_place(&self) -> io::Result<()> {
         match self.log.len_at_path() {
             Ok(length) if length >= self.size() => Ok(()),
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -460,7 +460,7 @@ impl LogSegment {
         }
     }
 
-    pub fn handles(&self) -> impl Iterator<Item = &Arc<FileHandle>> {
+    pub(crate) fn handles(&self) -> impl Iterator<Item = &Arc<FileHandle>> {
         let (offsets, times) = (self.offset_index.file(), self.time_index.file());
         [
             &self.log,
@@ -471,7 +471,7 @@ impl LogSegment {
         .into_iter()
     }
 
-    pub fn change_suffix(&self, suffix: &'static str) -> io::Result<()> {
+    pub(crate) fn change_suffix(&self, suffix: &'static str) -> io::Result<()> {
         self.handles().try_for_each(|handle| handle.change_suffix(suffix))
     }
 
@@ -482,15 +482,15 @@ impl LogSegment {
         self.path().to_string_lossy().ends_with(DELETED_SUFFIX)
     }
 
-    pub fn remove_files(&self) -> io::Result<()> {
+    pub(crate) fn remove_files(&self) -> io::Result<()> {
         self.handles().try_for_each(|handle| handle.remove())
     }
 
-    pub fn modified_ms(&self) -> io::Result<i64> {
+    pub(crate) fn modified_ms(&self) -> io::Result<i64> {
         self.log.get()?.modified_ms()
     }
 
-    pub fn set_modified_ms(&self, modified_ms: i64) -> io::Result<()> {
+    pub(crate) fn set_modified_ms(&self, modified_ms: i64) -> io::Result<()> {
         self.log.get()?.set_modified_ms(modified_ms)
     }
 }

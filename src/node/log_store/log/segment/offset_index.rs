@@ -43,13 +43,13 @@ fn estimate_slot(part: i64, whole: i64, entries: usize) -> usize {
 
 impl OffsetIndex {
     /// The last entry at or below `target`, or the segment's start if there is none.
-    pub fn lookup(&self, target: i64) -> io::Result<OffsetPosition> {
+    pub(crate) fn lookup(&self, target: i64) -> io::Result<OffsetPosition> {
         let (before, _) = self.lookup_around(target)?;
         Ok(before)
     }
 
     /// Returns the result of `lookup` and the entry after it.
-    pub fn lookup_around(&self, target: i64) -> io::Result<(OffsetPosition, Option<OffsetPosition>)> {
+    pub(crate) fn lookup_around(&self, target: i64) -> io::Result<(OffsetPosition, Option<OffsetPosition>)> {
         let start = OffsetPosition {
             offset: self.base_offset,
             position: 0,
@@ -97,7 +97,7 @@ impl OffsetIndex {
     }
 
     /// The offset of the first entry at or after `position`.
-    pub fn first_at_or_after_position(&self, position: u64) -> io::Result<Option<i64>> {
+    pub(crate) fn first_at_or_after_position(&self, position: u64) -> io::Result<Option<i64>> {
         let position_of = |entry: &[u8; ENTRY_SIZE]| i64::from(self.parse(entry).position);
         let found = self.file.find_around(
             |last, entries| estimate_slot(position as i64, position_of(last), entries),

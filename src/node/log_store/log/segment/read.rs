@@ -70,7 +70,7 @@ impl LogSegment {
     }
 
     /// Starts a walk at the last indexed batch at or before `offset`.
-    pub fn scan_towards(&self, offset: i64) -> io::Result<BatchScanner> {
+    pub(crate) fn scan_towards(&self, offset: i64) -> io::Result<BatchScanner> {
         self.scan_towards_within(offset, 0..u64::MAX)
     }
 
@@ -113,7 +113,7 @@ impl LogSegment {
 
     /// Finds the first batch whose last offset is at or above `offset`. Fails if the offset lies in a range
     /// that is known to be damaged. The walk begins behind any such range below the offset.
-    pub fn translate_offset(&self, offset: i64) -> Result<Option<PlacedBatch>, ScanError> {
+    pub(crate) fn translate_offset(&self, offset: i64) -> Result<Option<PlacedBatch>, ScanError> {
         let undamaged = self.undamaged_bytes_around(offset)?;
         if let Some(position) = self
             .last_append
@@ -173,7 +173,7 @@ impl LogSegment {
     }
 
     /// Returns an offset above those of all batches before `position`, if the index has one.
-    pub fn offset_bound_at(&self, position: u64) -> io::Result<Option<i64>> {
+    pub(crate) fn offset_bound_at(&self, position: u64) -> io::Result<Option<i64>> {
         let bound = self.with_indexes(|| self.offset_index.first_at_or_after_position(position))?;
         let Some(bound) = bound.flatten() else {
             return Ok(None);
@@ -184,7 +184,7 @@ impl LogSegment {
     }
 
     /// Returns the offset after the last batch. Fails if the file does not end with that batch.
-    pub fn read_next_offset(&self) -> Result<i64, ScanError> {
+    pub(crate) fn read_next_offset(&self) -> Result<i64, ScanError> {
         let mut next_offset = self.base_offset;
         let mut scanner = match self.size() {
             0 => return Ok(next_offset),

@@ -19,7 +19,7 @@ pub struct TimestampOffset {
 }
 
 impl TimestampOffset {
-    pub fn raise_to(&mut self, batch: &BatchHeader) {
+    pub(crate) fn raise_to(&mut self, batch: &BatchHeader) {
         if batch.max_timestamp > self.timestamp {
             (self.timestamp, self.offset) = (batch.max_timestamp, batch.last_offset());
         }
@@ -44,14 +44,14 @@ pub type TimeIndex = RelativeIndex<TimestampOffset, ENTRY_SIZE>;
 
 impl TimeIndex {
     /// Stands for "no entry": no timestamp, at the base offset.
-    pub fn no_entry(&self) -> TimestampOffset {
+    pub(crate) fn no_entry(&self) -> TimestampOffset {
         TimestampOffset {
             timestamp: NO_TIMESTAMP,
             offset: self.base_offset,
         }
     }
 
-    pub fn last_entry(&self) -> io::Result<TimestampOffset> {
+    pub(crate) fn last_entry(&self) -> io::Result<TimestampOffset> {
         Ok(self
             .file
             .last()?
@@ -59,7 +59,7 @@ impl TimeIndex {
     }
 
     /// The last entry whose timestamp is at or before `target`.
-    pub fn lookup(&self, target: i64) -> io::Result<TimestampOffset> {
+    pub(crate) fn lookup(&self, target: i64) -> io::Result<TimestampOffset> {
         // The first closure guesses where the search should begin: in the middle.
         let found = self.file.find_around(
             |_, entries| entries / 2,
@@ -71,7 +71,7 @@ impl TimeIndex {
     }
 
     /// Adds an entry if the timestamp is above that of the last entry.
-    pub fn maybe_append(&self, timestamp: i64, offset: i64) -> io::Result<()> {
+    pub(crate) fn maybe_append(&self, timestamp: i64, offset: i64) -> io::Result<()> {
         if let Some(entry) = self.next_entry(timestamp, offset)? {
             self.file.append(entry)?;
         }
@@ -80,7 +80,7 @@ impl TimeIndex {
 
     /// Adds the segment's largest timestamp. Unlike other entries, this one must survive a full disk, so
     /// `push` adds it in memory only, and it is written later.
-    pub fn append_last(&self, max: TimestampOffset) -> io::Result<()> {
+    pub(crate) fn append_last(&self, max: TimestampOffset) -> io::Result<()> {
         if let Some(entry) = self.next_entry(max.timestamp, max.offset)? {
             self.file.push(entry)?;
         }

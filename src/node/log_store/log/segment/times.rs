@@ -29,7 +29,7 @@ pub fn is_misdated(timestamp: i64, limit_ms: i64) -> bool {
 
 impl LogSegment {
     /// The largest timestamp of the first batch, from which `segment.ms` counts.
-    pub fn first_batch_timestamp(&self) -> io::Result<Option<i64>> {
+    pub(crate) fn first_batch_timestamp(&self) -> io::Result<Option<i64>> {
         let known = self.state.lock().first_batch_timestamp;
         if known.is_some() || self.size() == 0 {
             return Ok(known);
@@ -64,7 +64,7 @@ impl LogSegment {
         Ok(*self.state.lock().max_timestamp.get_or_insert(max))
     }
 
-    pub fn set_max_timestamp(&self, max: TimestampOffset) {
+    pub(crate) fn set_max_timestamp(&self, max: TimestampOffset) {
         self.state.lock().max_timestamp = Some(max);
     }
 
@@ -77,7 +77,7 @@ impl LogSegment {
     }
 
     /// The largest timestamp of a record, or the file's modification time if no record has one.
-    pub fn largest_timestamp(&self) -> io::Result<i64> {
+    pub(crate) fn largest_timestamp(&self) -> io::Result<i64> {
         match self.max_timestamp()?.timestamp {
             timestamp @ 0.. => Ok(timestamp),
             _ => self.modified_ms(),

@@ -201,11 +201,11 @@ impl TransactionIndex {
         &self.handle
     }
 
-    pub fn is_present(&self) -> bool {
+    pub(crate) fn is_present(&self) -> bool {
         self.present.load(Ordering::Acquire)
     }
 
-    pub fn was_found_damaged(&self) -> bool {
+    pub(crate) fn was_found_damaged(&self) -> bool {
         self.was_found_damaged.load(Ordering::Acquire)
     }
 
@@ -248,7 +248,7 @@ impl TransactionIndex {
     }
 
     /// Makes the index count as damaged unless it has the checksum that an earlier process has found.
-    pub fn expect_checksum(&self, expected: Option<u32>) {
+    pub(crate) fn expect_checksum(&self, expected: Option<u32>) {
         if self.checksum() != expected {
             self.was_found_damaged.store(true, Ordering::Release);
         }
@@ -297,7 +297,7 @@ impl TransactionIndex {
         }
     }
 
-    pub fn write_pending(&self) -> io::Result<()> {
+    pub(crate) fn write_pending(&self) -> io::Result<()> {
         let _writing = self.writing.lock();
         let pending = self.content.lock().pending.clone();
         for txn in pending {
@@ -321,7 +321,7 @@ impl TransactionIndex {
 
     /// Returns the aborted transactions that overlap `fetch_offset..upper_bound`, and true if later segments
     /// cannot hold more of them.
-    pub fn collect_aborted_txns(
+    pub(crate) fn collect_aborted_txns(
         &self,
         fetch_offset: i64,
         upper_bound: i64,

@@ -40,7 +40,6 @@ impl UnifiedLog {
         let context = &self.files.context;
         let mut state = ProducerState::new(
             self.topic_partition.clone(),
-            context.max_transaction_timeout_ms,
             context.producer_id_expiration_ms.load(Ordering::Relaxed),
             snapshots.copied().collect(),
         );

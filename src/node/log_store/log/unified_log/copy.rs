@@ -185,12 +185,7 @@ impl UnifiedLog {
         let context = &self.files.context;
         let expiration_ms = context.producer_id_expiration_ms.load(Ordering::Relaxed);
         let partition = self.topic_partition.clone();
-        let mut state = ProducerState::new(
-            partition,
-            context.max_transaction_timeout_ms,
-            expiration_ms,
-            earlier,
-        );
+        let mut state = ProducerState::new(partition, expiration_ms, earlier);
         self.files.replay_producers(&mut state, segments, offset)?;
         Ok(encode_snapshot(state.entries()))
     }

@@ -35,7 +35,7 @@ impl UnifiedLog {
     }
 
     /// Makes the segments before the active one durable.
-    pub fn flush_rolled_segments(&self) -> Result<(), LogError> {
+    pub(crate) fn flush_rolled_segments(&self) -> Result<(), LogError> {
         let _flushing = self.flushing.lock();
         self.flush_up_to(self.active_segment().base_offset())
     }

@@ -559,7 +559,7 @@ impl UnifiedLog {
             .collect()
     }
 
-    pub fn remove_expired_producers(&self, now_ms: i64) {
+    pub(crate) fn remove_expired_producers(&self, now_ms: i64) {
         let expiration_ms = self
             .files
             .context
@@ -574,11 +574,6 @@ impl UnifiedLog {
             // Appends get their turn between two steps.
             MutexGuard::bump(&mut writer);
         }
-    }
-
-    /// True if an open transaction should have been aborted long ago.
-    pub fn has_late_transaction(&self, now_ms: i64) -> bool {
-        self.writer.lock().producer_state.has_late_transaction(now_ms)
     }
 
     /// The producer of the oldest open transaction, or `Some(None)` if none is open. The outer `None` means
@@ -621,7 +616,7 @@ impl UnifiedLog {
     }
 
     #[cfg(test)]
-    pub fn producer_snapshot_offsets(&self) -> std::collections::BTreeSet<i64> {
+    pub(crate) fn producer_snapshot_offsets(&self) -> std::collections::BTreeSet<i64> {
         self.writer.lock().producer_state.snapshots().clone()
     }
 }

@@ -340,19 +340,19 @@ impl ControllerState {
     }
 
     /// Extends the session, even if the request later fails or times out.
-    pub fn note_heartbeat(&mut self, now_ms: MonotonicMs, broker_id: i32, broker_epoch: i64) {
+    pub(crate) fn note_heartbeat(&mut self, now_ms: MonotonicMs, broker_id: i32, broker_epoch: i64) {
         if let Some(heartbeats) = &mut self.heartbeats {
             heartbeats.update_contact_time(broker_id, broker_epoch, now_ms);
         }
     }
 
     /// One broker whose session has expired.
-    pub fn expired_broker(&self, now_ms: MonotonicMs) -> Option<BrokerIdAndEpoch> {
+    pub(crate) fn expired_broker(&self, now_ms: MonotonicMs) -> Option<BrokerIdAndEpoch> {
         self.heartbeats.as_ref()?.first_expired(now_ms)
     }
 
     /// The brokers that have a session but no connection to this controller. A standby knows none.
-    pub fn disconnected_brokers(&self) -> Vec<BrokerIdAndEpoch> {
+    pub(crate) fn disconnected_brokers(&self) -> Vec<BrokerIdAndEpoch> {
         self.heartbeats
             .iter()
             .flat_map(|heartbeats| heartbeats.disconnected())
@@ -360,7 +360,7 @@ impl ControllerState {
     }
 
     /// Ends a session, and fences the broker if it is unfenced and still has that epoch.
-    pub fn fence_stale_broker(&self, broker_id: i32, broker_epoch: i64) -> ControllerResult<()> {
+    pub(crate) fn fence_stale_broker(&self, broker_id: i32, broker_epoch: i64) -> ControllerResult<()> {
         let mut records = Vec::new();
         let mut effects = vec![ControllerEffect::EndSession((broker_id, broker_epoch))];
         if let Some(broker) = self.image().cluster.alive_broker(broker_id)

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kavka_collections::stable_sort::StableSort;
 use kavka_io::clock::MonotonicMs;
 
-pub type BrokerIdAndEpoch = (i32, i64);
+pub(crate) type BrokerIdAndEpoch = (i32, i64);
 
 /// How long a new active controller waits for a live broker before it lets another process take its place.
 const RECONNECT_GRACE_MS: i64 = 250;
@@ -54,7 +54,7 @@ pub(crate) struct Death {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BrokerControlState {
+pub(crate) enum BrokerControlState {
     Fenced,
     Unfenced,
     ControlledShutdown,
@@ -68,7 +68,7 @@ impl BrokerControlState {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub struct HeartbeatReport {
+pub(crate) struct HeartbeatReport {
     pub current_metadata_offset: i64,
     pub want_fence: bool,
     pub want_shut_down: bool,
@@ -83,7 +83,7 @@ struct BrokerHeartbeatState {
 }
 
 #[derive(Debug, Clone)]
-pub struct Heartbeats {
+pub(crate) struct Heartbeats {
     session_timeout_ms: i64,
     brokers: BTreeMap<i32, BrokerHeartbeatState>,
     /// The epoch is part of the key, so that an old process cannot keep a newer one's session alive.

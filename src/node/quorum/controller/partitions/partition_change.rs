@@ -27,7 +27,7 @@ use kavka_metadata::partition::{
 use kavka_protocol::records::metadata::PartitionChangeRecord;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Election {
+pub(crate) enum Election {
     /// Like `Online`, but the first replica is chosen even if another one leads.
     Preferred,
     /// Only a replica with all committed records may lead.
@@ -36,7 +36,7 @@ pub enum Election {
     Unclean,
 }
 
-pub struct PartitionChangeBuilder<'a> {
+pub(crate) struct PartitionChangeBuilder<'a> {
     partition: &'a PartitionRegistration,
     topic_id: Uuid,
     partition_id: i32,
@@ -59,7 +59,7 @@ pub struct PartitionChangeBuilder<'a> {
     successors: Vec<i32>,
 }
 
-pub struct PartitionChangeContext<'a> {
+pub(crate) struct PartitionChangeContext<'a> {
     /// True if the broker is active and its replica's directory is online.
     pub is_acceptable_leader: &'a dyn Fn(i32) -> bool,
     /// The directory that a new replica gets on a broker.

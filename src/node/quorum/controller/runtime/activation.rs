@@ -15,7 +15,7 @@ use kavka_protocol::records::metadata::{
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ActivationError {
+pub(crate) enum ActivationError {
     #[error(
         "a metadata transaction is open since offset {offset}, but metadata.version {level} does not support transactions"
     )]
@@ -27,7 +27,7 @@ pub enum ActivationError {
 impl ControllerState {
     /// `bootstrap` holds the records that `kavka format` wrote. If they name no `metadata.version`, the
     /// newest production level is used.
-    pub fn activation_records(
+    pub(crate) fn activation_records(
         &self,
         bootstrap: &[VersionedRecord],
     ) -> Result<ControllerResult<()>, ActivationError> {

@@ -3,7 +3,7 @@
 //! `service` is the handle, and feeds the `worker`. `context` describes the sender of a request, and
 //! `activation` holds the first records of a controller that becomes active.
 
-pub mod activation;
+pub(crate) mod activation;
 pub mod context;
 pub(super) mod metrics;
 pub mod service;

@@ -37,7 +37,7 @@ const WAIT_CHECK_INTERVAL_MS: i64 = 5_000;
 /// The interval of a periodic task that is switched off.
 const NEVER_MS: i64 = i64::MAX;
 
-pub enum ControllerEvent {
+pub(crate) enum ControllerEvent {
     Commit(Vec<CommittedBatch>),
     Snapshot(SnapshotContents),
     LeaderChange(LeaderAndEpoch),
@@ -65,7 +65,7 @@ type Decide = Box<
 >;
 
 /// A request of any type.
-pub struct ControllerOperation(Work);
+pub(crate) struct ControllerOperation(Work);
 
 enum Work {
     Request {
@@ -132,7 +132,7 @@ enum FencingReason {
     FoundDead,
 }
 
-pub struct ControllerWorker {
+pub(crate) struct ControllerWorker {
     state: ControllerState,
     config: ControllerServiceConfig,
     log: Arc<dyn ControllerLog>,

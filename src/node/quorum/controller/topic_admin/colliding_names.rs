@@ -11,7 +11,7 @@ use kavka_metadata::{MetadataDelta, MetadataImage};
 
 /// The names that contain `.` or `_`, keyed by the name with every `.` replaced by `_`.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct CollidingNames(SharedMap<String, BTreeSet<Arc<str>>>);
+pub(crate) struct CollidingNames(SharedMap<String, BTreeSet<Arc<str>>>);
 
 impl CollidingNames {
     pub fn of(image: &MetadataImage) -> Self {

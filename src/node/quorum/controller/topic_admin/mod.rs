@@ -1,6 +1,6 @@
 //! Creates, grows and deletes topics: their names and the places of their replicas.
 
-pub mod colliding_names;
+pub(crate) mod colliding_names;
 mod default_replication;
 mod fixed_partitions;
 pub mod tier_metadata;

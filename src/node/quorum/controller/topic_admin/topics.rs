@@ -802,7 +802,7 @@ fn creation_configs(
 
 /// Returns a random id that is not reserved and does not start with `-`, which tools would take for an
 /// option.
-pub fn new_topic_id(random: &mut dyn ControllerRandom) -> Uuid {
+pub(crate) fn new_topic_id(random: &mut dyn ControllerRandom) -> Uuid {
     loop {
         let id = uuid::Builder::from_random_bytes(random.next_u128().to_be_bytes()).into_uuid();
         // An id is printed in URL-safe base64. Its top six bits give the first character, and 62 gives `-`.

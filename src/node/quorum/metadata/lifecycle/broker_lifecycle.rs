@@ -77,7 +77,7 @@ pub enum Action {
 }
 
 #[derive(Debug)]
-pub struct BrokerLifecycle {
+pub(crate) struct BrokerLifecycle {
     config: BrokerLifecycleConfig,
     state: BrokerState,
     broker_epoch: i64,

@@ -55,7 +55,7 @@ impl ControlRecord {
         }
     }
 
-    pub fn encode_value(&self) -> Result<Bytes, ControlRecordError> {
+    pub(crate) fn encode_value(&self) -> Result<Bytes, ControlRecordError> {
         let mut buffer = BytesMut::new();
         let encoded = match self {
             Self::LeaderChange {

@@ -54,7 +54,7 @@ struct SnapshotFile {
     last_contained_log_timestamp: i64,
 }
 
-pub struct MetadataLog {
+pub(crate) struct MetadataLog {
     log: Arc<UnifiedLog>,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -620,7 +620,7 @@ impl MetadataLog {
 }
 
 /// The most bytes that a Fetch or FetchSnapshot with this limit gets.
-pub fn response_limit(max_bytes: i32) -> usize {
+pub(crate) fn response_limit(max_bytes: i32) -> usize {
     usize::try_from(max_bytes).unwrap_or(0).min(MAX_BATCH_SIZE_BYTES)
 }
 

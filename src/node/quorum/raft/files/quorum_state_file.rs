@@ -25,7 +25,7 @@ pub const QUORUM_STATE_FILE_NAME: &str = "quorum-state";
 const CHECKSUM_FIELD: &str = "kavkaChecksum0";
 
 #[derive(Debug)]
-pub struct QuorumStateFile {
+pub(crate) struct QuorumStateFile {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     /// What the file holds, if it has been read or written.

@@ -14,12 +14,12 @@ use kavka_record::{
 };
 
 /// Kafka's `MAX_BATCH_SIZE_BYTES`.
-pub const MAX_BATCH_SIZE_BYTES: usize = 8 * 1024 * 1024;
+pub(crate) const MAX_BATCH_SIZE_BYTES: usize = 8 * 1024 * 1024;
 
 /// Says what is wrong with a batch. The caller adds the name of the file.
-pub type BatchError = String;
+pub(crate) type BatchError = String;
 
-pub fn encode_data_batch(
+pub(crate) fn encode_data_batch(
     base_offset: i64,
     epoch: i32,
     timestamp: i64,
@@ -41,7 +41,7 @@ pub fn encode_data_batch(
     batch.build().map_err(|error| error.to_string())
 }
 
-pub fn encode_control_batch(
+pub(crate) fn encode_control_batch(
     base_offset: i64,
     epoch: i32,
     timestamp: i64,
@@ -62,7 +62,7 @@ pub fn encode_control_batch(
 
 /// A batch with its records decoded; one of the two lists is empty.
 #[derive(Debug, Clone, PartialEq)]
-pub struct DecodedBatch {
+pub(crate) struct DecodedBatch {
     pub header: BatchHeader,
     pub records: Vec<MetadataRecord>,
     pub control_records: Vec<ControlRecord>,
@@ -82,7 +82,7 @@ impl DecodedBatch {
 }
 
 /// Checks the CRC and decodes every record. Like Kafka, it refuses data records with keys or headers.
-pub fn decode_batch(header: BatchHeader, batch: &Bytes) -> Result<DecodedBatch, BatchError> {
+pub(crate) fn decode_batch(header: BatchHeader, batch: &Bytes) -> Result<DecodedBatch, BatchError> {
     if !crc_is_valid(batch) {
         return Err(format!(
             "the batch at offset {} fails its CRC",
@@ -123,7 +123,7 @@ pub fn decode_batch(header: BatchHeader, batch: &Bytes) -> Result<DecodedBatch, 
 }
 
 /// The control records of whole batches, with their offsets.
-pub fn control_records(batches: &Bytes) -> Result<Vec<(i64, ControlRecord)>, BatchError> {
+pub(crate) fn control_records(batches: &Bytes) -> Result<Vec<(i64, ControlRecord)>, BatchError> {
     let mut found = Vec::new();
     for batch in Batches::of_bytes(batches) {
         let (header, batch) = batch.map_err(|error| error.to_string())?;
@@ -139,7 +139,7 @@ pub fn control_records(batches: &Bytes) -> Result<Vec<(i64, ControlRecord)>, Bat
 /// - A batch that is cut off. A leader cuts its answer at the size limit.
 /// - A batch of an epoch above `leader_epoch`. Kafka reads its file only while it sends the answer, and by
 ///   then the file can hold batches of a later leader.
-pub fn appendable_prefix(
+pub(crate) fn appendable_prefix(
     fetched: &Bytes,
     mut end: OffsetAndEpoch,
     leader_epoch: i32,

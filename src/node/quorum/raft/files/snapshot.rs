@@ -30,22 +30,22 @@ const OFFSET_WIDTH: usize = 20;
 const EPOCH_WIDTH: usize = 10;
 
 /// Kafka's image writer hands records over in lists of this size; each becomes a batch.
-pub const RECORDS_PER_BATCH: usize = 1024;
+pub(crate) const RECORDS_PER_BATCH: usize = 1024;
 
 fn stem(id: OffsetAndEpoch) -> String {
     format!("{:020}-{:010}", id.offset, id.epoch)
 }
 
-pub fn snapshot_path(dir: &Path, id: OffsetAndEpoch) -> PathBuf {
+pub(crate) fn snapshot_path(dir: &Path, id: OffsetAndEpoch) -> PathBuf {
     dir.join(stem(id) + SUFFIX)
 }
 
-pub fn deleted_path(dir: &Path, id: OffsetAndEpoch) -> PathBuf {
+pub(crate) fn deleted_path(dir: &Path, id: OffsetAndEpoch) -> PathBuf {
     dir.join(stem(id) + DELETED_SUFFIX)
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SnapshotFileName {
+pub(crate) struct SnapshotFileName {
     pub id: OffsetAndEpoch,
     pub partial: bool,
     pub deleted: bool,
@@ -77,7 +77,7 @@ impl SnapshotFileName {
 }
 
 /// A checkpoint under its temporary name. It is removed if it is dropped before `publish`.
-pub struct PartialSnapshot {
+pub(crate) struct PartialSnapshot {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     id: OffsetAndEpoch,
@@ -158,7 +158,7 @@ impl Drop for PartialSnapshot {
 }
 
 /// Writes one checkpoint from records.
-pub struct SnapshotWriter {
+pub(crate) struct SnapshotWriter {
     partial: PartialSnapshot,
     next_offset: i64,
 }
@@ -232,7 +232,7 @@ impl SnapshotWriter {
 }
 
 /// Reads a checkpoint batch by batch.
-pub struct SnapshotReader {
+pub(crate) struct SnapshotReader {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
     id: OffsetAndEpoch,

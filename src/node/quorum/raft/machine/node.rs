@@ -25,7 +25,7 @@ use kavka_protocol::ErrorCode;
 
 /// Both clocks at the moment of a step.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Now {
+pub(crate) struct Now {
     pub monotonic_ms: MonotonicMs,
     pub wall_ms: i64,
 }
@@ -35,7 +35,7 @@ pub struct Now {
 pub struct ResponseToken(pub u64);
 
 /// What the state machine reads of the log and its snapshots.
-pub trait LogView {
+pub(crate) trait LogView {
     fn log_start_offset(&self) -> i64;
     /// The log end offset and the epoch of the last record, which may be in a snapshot.
     fn end_offset(&self) -> OffsetAndEpoch;
@@ -46,7 +46,7 @@ pub trait LogView {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Input {
+pub(crate) enum Input {
     /// The first input, with the content of `quorum-state`.
     Start(ElectionState),
     /// A deadline may have passed.
@@ -125,7 +125,7 @@ pub enum Output {
 }
 
 #[derive(Debug)]
-pub struct RaftNode {
+pub(crate) struct RaftNode {
     pub(crate) config: RaftConfig,
     pub(crate) local: ReplicaKey,
     pub(crate) quorum: Arc<QuorumHistory>,

@@ -15,7 +15,7 @@ use crate::RaftEndpoint;
 
 /// Why a request is sent. For each purpose, at most one request to an endpoint is in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum RequestPurpose {
+pub(crate) enum RequestPurpose {
     /// Fetch or FetchSnapshot to the leader.
     Replicate,
     /// A Fetch that is only sent because its answer names the leader.
@@ -34,7 +34,7 @@ pub enum RequestPurpose {
 }
 
 /// A purpose and a receiver. Each lane has its own request in flight, and its own pause.
-pub type Lane = (RequestPurpose, RaftEndpoint);
+pub(crate) type Lane = (RequestPurpose, RaftEndpoint);
 
 /// The pause between retries grows to this multiple of `controller.quorum.retry.backoff.ms`.
 const BACKOFF_FACTOR_MAX: i64 = 10;
@@ -51,7 +51,7 @@ struct LaneState {
 }
 
 #[derive(Debug, Default)]
-pub struct Outbox {
+pub(crate) struct Outbox {
     lanes: BTreeMap<Lane, LaneState>,
     next_id: u64,
     /// The earliest time at which a request that this round has held back may be sent.

@@ -23,7 +23,7 @@ const OBSERVER_SESSION_TIMEOUT_MS: i64 = 300_000;
 const OBSERVERS_MAX: usize = 10_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LeaderState {
+pub(crate) struct LeaderState {
     pub epoch_start_offset: i64,
     /// What the voters of a static quorum have reported of themselves. An upgrade of `kraft.version` writes
     /// this set to the log.

@@ -20,7 +20,7 @@ use super::voters::{ReplicaKey, VoterSet};
 use crate::OffsetAndEpoch;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum QuorumRole {
+pub(crate) enum QuorumRole {
     Unattached,
     Follower(FollowerState),
     Prospective(Ballot),
@@ -65,7 +65,7 @@ impl QuorumRole {
 
 /// The outcome of a follower's last fetch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum LeaderContact {
+pub(crate) enum LeaderContact {
     /// There was none yet, or none since a working connection was reset.
     #[default]
     Untried,
@@ -74,7 +74,7 @@ pub enum LeaderContact {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct FollowerState {
+pub(crate) struct FollowerState {
     pub contact: LeaderContact,
     /// The snapshot that is being downloaded, and the position of its next byte.
     pub download: Option<(OffsetAndEpoch, i64)>,
@@ -87,7 +87,7 @@ pub struct FollowerState {
 /// The answers in one round of votes or pre-votes, by voter id: whether the vote was granted, or `None`
 /// until the voter answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ballot(BTreeMap<i32, Option<bool>>);
+pub(crate) struct Ballot(BTreeMap<i32, Option<bool>>);
 
 impl Ballot {
     /// The candidate's own vote is granted from the start.

@@ -49,7 +49,7 @@ pub struct VoterNode {
 }
 
 impl VoterNode {
-    pub fn supports(&self, kraft_version: i16) -> bool {
+    pub(crate) fn supports(&self, kraft_version: i16) -> bool {
         (self.min_kraft_version..=self.max_kraft_version).contains(&kraft_version)
     }
 }
@@ -115,7 +115,7 @@ impl VoterSet {
 
     /// True if the set has exactly this entry. The endpoints may be in any order, because Kafka does not keep
     /// their order.
-    pub fn has_entry(&self, node: &VoterNode) -> bool {
+    pub(crate) fn has_entry(&self, node: &VoterNode) -> bool {
         let Some(voter) = self.get(node.key.id) else {
             return false;
         };
@@ -135,7 +135,7 @@ impl VoterSet {
     }
 
     /// Returns this set with the voter added, or replaced if its id is already there.
-    pub fn with_updated(&self, node: VoterNode) -> Self {
+    pub(crate) fn with_updated(&self, node: VoterNode) -> Self {
         let mut voters = self.voters.clone();
         voters.insert(node.key.id, node);
         Self { voters }
@@ -167,7 +167,7 @@ impl<T: Clone> OffsetHistory<T> {
 
 /// Voter sets and `kraft.version` as the snapshot and the log give them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct QuorumHistory {
+pub(crate) struct QuorumHistory {
     static_voters: VoterSet,
     voters: OffsetHistory<VoterSet>,
     kraft_versions: OffsetHistory<i16>,

@@ -106,7 +106,7 @@ pub fn fetch(fetch: &MetadataFetch, version: i16) -> messages::FetchRequest {
     request
 }
 
-pub fn fetch_answer(response: &messages::FetchResponse, listener: &str) -> Option<RaftResponse> {
+pub(crate) fn fetch_answer(response: &messages::FetchResponse, listener: &str) -> Option<RaftResponse> {
     let partition = partition_or_return!(response.responses);
     let content = fetch_content(partition);
     Some(RaftResponse::Fetch(FetchAnswer {
@@ -150,7 +150,7 @@ pub fn fetch_snapshot(fetch: &SnapshotFetch) -> messages::FetchSnapshotRequest {
         .with_topics(vec![topic.with_partitions(vec![partition])])
 }
 
-pub fn fetch_snapshot_answer(
+pub(crate) fn fetch_snapshot_answer(
     response: &messages::FetchSnapshotResponse,
     listener: &str,
 ) -> Option<RaftResponse> {
@@ -187,7 +187,7 @@ pub fn vote(vote: &Candidacy) -> messages::VoteRequest {
         .with_topics(vec![topic.with_partitions(vec![partition])])
 }
 
-pub fn vote_answer(response: &messages::VoteResponse, listener: &str) -> Option<RaftResponse> {
+pub(crate) fn vote_answer(response: &messages::VoteResponse, listener: &str) -> Option<RaftResponse> {
     let partition = partition_or_return!(response.topics);
     Some(RaftResponse::Vote {
         error: ErrorCode::from_code(partition.error_code),
@@ -196,7 +196,7 @@ pub fn vote_answer(response: &messages::VoteResponse, listener: &str) -> Option<
     })
 }
 
-pub fn begin_epoch(begin: &BeginEpoch) -> messages::BeginQuorumEpochRequest {
+pub(crate) fn begin_epoch(begin: &BeginEpoch) -> messages::BeginQuorumEpochRequest {
     use messages::begin_quorum_epoch_request::{LeaderEndpoint, PartitionData, TopicData};
     let (voter_id, voter_directory_id) = receiver(begin.voter);
     let partition = PartitionData::default()
@@ -211,7 +211,7 @@ pub fn begin_epoch(begin: &BeginEpoch) -> messages::BeginQuorumEpochRequest {
         .with_leader_endpoints(listeners!(LeaderEndpoint, begin.leader_endpoints))
 }
 
-pub fn begin_epoch_answer(
+pub(crate) fn begin_epoch_answer(
     response: &messages::BeginQuorumEpochResponse,
     listener: &str,
 ) -> Option<RaftResponse> {
@@ -222,7 +222,7 @@ pub fn begin_epoch_answer(
     })
 }
 
-pub fn end_epoch(end: &EndEpoch) -> messages::EndQuorumEpochRequest {
+pub(crate) fn end_epoch(end: &EndEpoch) -> messages::EndQuorumEpochRequest {
     use messages::end_quorum_epoch_request::{LeaderEndpoint, PartitionData, ReplicaInfo, TopicData};
     let candidates = end.preferred_candidates.iter().map(|key| {
         ReplicaInfo::default()
@@ -241,7 +241,10 @@ pub fn end_epoch(end: &EndEpoch) -> messages::EndQuorumEpochRequest {
         .with_leader_endpoints(listeners!(LeaderEndpoint, end.leader_endpoints))
 }
 
-pub fn end_epoch_answer(response: &messages::EndQuorumEpochResponse, listener: &str) -> Option<RaftResponse> {
+pub(crate) fn end_epoch_answer(
+    response: &messages::EndQuorumEpochResponse,
+    listener: &str,
+) -> Option<RaftResponse> {
     let partition = partition_or_return!(response.topics);
     Some(RaftResponse::Leader {
         error: ErrorCode::from_code(partition.error_code),
@@ -249,7 +252,7 @@ pub fn end_epoch_answer(response: &messages::EndQuorumEpochResponse, listener: &
     })
 }
 
-pub fn add_voter(add: &AddVoter, version: i16) -> messages::AddRaftVoterRequest {
+pub(crate) fn add_voter(add: &AddVoter, version: i16) -> messages::AddRaftVoterRequest {
     let mut request = messages::AddRaftVoterRequest::default();
     request.cluster_id = add.cluster_id.as_deref().map(text);
     request.timeout_ms = add.timeout_ms;
@@ -261,21 +264,21 @@ pub fn add_voter(add: &AddVoter, version: i16) -> messages::AddRaftVoterRequest 
     request
 }
 
-pub fn remove_voter(remove: &RemoveVoter) -> messages::RemoveRaftVoterRequest {
+pub(crate) fn remove_voter(remove: &RemoveVoter) -> messages::RemoveRaftVoterRequest {
     messages::RemoveRaftVoterRequest::default()
         .with_cluster_id(remove.cluster_id.as_deref().map(text))
         .with_voter_id(remove.voter.id)
         .with_voter_directory_id(remove.voter.directory_id_or_nil())
 }
 
-pub fn voter_change_answer(error_code: i16) -> RaftResponse {
+pub(crate) fn voter_change_answer(error_code: i16) -> RaftResponse {
     RaftResponse::VoterChange(match ErrorCode::from_code(error_code) {
         ErrorCode::None => Ok(()),
         error => Err(error.into()),
     })
 }
 
-pub fn update_voter(update: &UpdateVoter) -> messages::UpdateRaftVoterRequest {
+pub(crate) fn update_voter(update: &UpdateVoter) -> messages::UpdateRaftVoterRequest {
     use messages::update_raft_voter_request::{KRaftVersionFeature, Listener};
     let voter = &update.voter;
     let versions = KRaftVersionFeature::default()
@@ -290,7 +293,10 @@ pub fn update_voter(update: &UpdateVoter) -> messages::UpdateRaftVoterRequest {
         .with_k_raft_version_feature(versions)
 }
 
-pub fn update_voter_answer(response: &messages::UpdateRaftVoterResponse, listener: &str) -> RaftResponse {
+pub(crate) fn update_voter_answer(
+    response: &messages::UpdateRaftVoterResponse,
+    listener: &str,
+) -> RaftResponse {
     let leader = &response.current_leader;
     let endpoint = endpoint(listener, &leader.host, leader.port);
     RaftResponse::Leader {
@@ -299,7 +305,7 @@ pub fn update_voter_answer(response: &messages::UpdateRaftVoterResponse, listene
     }
 }
 
-pub fn kraft_versions_answer(response: &messages::ApiVersionsResponse) -> RaftResponse {
+pub(crate) fn kraft_versions_answer(response: &messages::ApiVersionsResponse) -> RaftResponse {
     if response.error_code != 0 {
         return RaftResponse::Failed(ErrorCode::from_code(response.error_code));
     }

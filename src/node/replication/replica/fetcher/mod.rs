@@ -22,6 +22,6 @@ pub(super) mod task;
 mod updates;
 
 pub use pool::{FetcherHandle, FetcherPool};
-pub use state_machine::{
+pub(crate) use state_machine::{
     FetcherAction, FetcherConfig, FollowerPosition, LogChange, LogUpdate, ReplicaFetcher,
 };

@@ -18,7 +18,7 @@ pub struct FetcherHandle {
     pub leader_id: i32,
     /// Its number among the fetchers of this leader.
     pub index: u32,
-    pub fetcher: Mutex<ReplicaFetcher>,
+    pub(crate) fetcher: Mutex<ReplicaFetcher>,
     pub(super) partition_added: Notify,
     /// The fetches that were answered.
     pub(crate) fetches: Meter,

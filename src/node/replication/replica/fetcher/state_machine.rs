@@ -44,7 +44,7 @@ pub(super) const SPARE_PARTITIONS_MAX: usize = 64;
 
 /// The `replica.fetch.*` settings.
 #[derive(Debug, Clone, Copy)]
-pub struct FetcherConfig {
+pub(crate) struct FetcherConfig {
     pub wait_max_ms: i32,
     pub min_bytes: i32,
     pub partition_max_bytes: i32,
@@ -53,7 +53,7 @@ pub struct FetcherConfig {
 }
 
 #[derive(Debug)]
-pub enum FetcherAction {
+pub(crate) enum FetcherAction {
     /// Apply each update to its partition and report it to `on_log_updated`.
     UpdateLogs(Vec<LogUpdate>),
     /// Send it and report to `on_fetch_response`, `on_request_failed` or `on_fetch_abandoned`.
@@ -65,7 +65,7 @@ pub enum FetcherAction {
 }
 
 #[derive(Debug, Clone)]
-pub struct LogUpdate {
+pub(crate) struct LogUpdate {
     pub partition: TopicIdPartition,
     /// The epoch and the offset of the fetch that led to the change. `Start` has no offset.
     pub leader_epoch: i32,
@@ -75,7 +75,7 @@ pub struct LogUpdate {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum LogChange {
+pub(crate) enum LogChange {
     /// The fetcher asks where to begin.
     Start,
     Append {
@@ -92,7 +92,7 @@ pub enum LogChange {
 
 /// Where a follower continues to fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FollowerPosition {
+pub(crate) struct FollowerPosition {
     pub fetch_offset: i64,
     pub last_fetched_epoch: Option<i32>,
     pub log_start_offset: i64,
@@ -128,7 +128,7 @@ struct FollowedPartition {
 }
 
 #[derive(Debug)]
-pub struct ReplicaFetcher {
+pub(crate) struct ReplicaFetcher {
     node_id: i32,
     config: FetcherConfig,
     partitions: BTreeMap<PartitionKey, FollowedPartition>,

@@ -147,7 +147,7 @@ impl ReplicaManager {
         matches!(*self.started.borrow(), Some(Ok(())))
     }
 
-    pub fn fetch_sessions(&self) -> &FetchSessionCache {
+    pub(crate) fn fetch_sessions(&self) -> &FetchSessionCache {
         &self.fetch_sessions
     }
 
@@ -211,7 +211,7 @@ impl ReplicaManager {
     }
 
     /// The partitions that are online, in no particular order.
-    pub fn online_partitions(&self) -> Vec<Arc<Partition>> {
+    pub(crate) fn online_partitions(&self) -> Vec<Arc<Partition>> {
         self.hosted
             .all()
             .values()
@@ -331,7 +331,7 @@ impl ReplicaManager {
     }
 
     /// Writes `replication-offset-checkpoint` in every log directory.
-    pub fn checkpoint_high_watermarks(&self) {
+    pub(crate) fn checkpoint_high_watermarks(&self) {
         if let Err(error) = self.log_manager.checkpoint_high_watermarks() {
             error!(%error, "could not write the high watermark checkpoints");
         }

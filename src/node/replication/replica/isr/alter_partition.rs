@@ -26,7 +26,7 @@ const PROPOSALS_PER_REQUEST_MAX: usize = 5_000;
 
 /// The proposals that the controller has not decided yet (Kafka's `AlterPartitionManager`).
 #[derive(Debug, Default)]
-pub struct AlterPartitionQueue {
+pub(crate) struct AlterPartitionQueue {
     unsent: BTreeMap<PartitionKey, IsrProposal>,
     in_flight: BTreeMap<PartitionKey, IsrProposal>,
     not_before_ms: MonotonicMs,

@@ -42,7 +42,7 @@ const SHRINK_DELAY_MS_MAX: i64 = 10_000;
 
 /// The facts about a replica that the decisions depend on.
 #[derive(Debug, Clone, Copy)]
-pub struct ReplicaHealth {
+pub(crate) struct ReplicaHealth {
     pub has_leader: bool,
     pub is_leader: bool,
     /// The metadata names `LOST` as its directory.
@@ -64,7 +64,7 @@ pub struct ReplicaHealth {
 
 /// Who is to blame if a leader needs its in-sync followers, and none of them fetches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SilentFollowers {
+pub(crate) enum SilentFollowers {
     /// Those that lag leave the ISR, as in Kafka.
     AreToBlame,
     /// They stay in the ISR for now, so that one of them could still take over.
@@ -94,7 +94,7 @@ impl SilentFollowers {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum HandoverAction {
+pub(crate) enum HandoverAction {
     /// The leader would withdraw if it knew that its successor lives.
     AskSuccessor,
     Withdraw {
@@ -150,7 +150,7 @@ struct ObservedWrite {
 }
 
 #[derive(Debug, Default)]
-pub struct Handover {
+pub(crate) struct Handover {
     phase: HandoverPhase,
     /// An append has found no space since the last check.
     has_refused_append: bool,

@@ -25,14 +25,14 @@ use kavka_metadata::ClusterImage;
 use kavka_metadata::partition::{NO_LEADER, PartitionRegistration, directory_id, is_reassignment_due};
 
 /// Fetch requests before version 15 do not carry the follower's broker epoch.
-pub const UNKNOWN_BROKER_EPOCH: i64 = -1;
+pub(crate) const UNKNOWN_BROKER_EPOCH: i64 = -1;
 
 /// A follower that has been sent the same records this often seems to refuse them.
 const DELIVERIES_TO_SUSPECT: u32 = 4;
 
 /// A new ISR, with the epochs of the state that it is based on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct IsrProposal {
+pub(crate) struct IsrProposal {
     pub leader_epoch: i32,
     pub partition_epoch: i32,
     /// Each member with the broker epoch of its last fetch. The controller refuses a member that has
@@ -42,7 +42,7 @@ pub struct IsrProposal {
 
 /// The controller's final decision on a proposal.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum IsrDecision {
+pub(crate) enum IsrDecision {
     Accepted { isr: Vec<i32>, partition_epoch: i32 },
     Refused,
 }
@@ -116,13 +116,13 @@ impl PartitionState {
     }
 
     /// `None` on a follower.
-    pub fn epoch_start_offset(&self) -> Option<i64> {
+    pub(crate) fn epoch_start_offset(&self) -> Option<i64> {
         self.leadership
             .as_ref()
             .map(|leadership| leadership.epoch_start_offset)
     }
 
-    pub fn is_newer_than(&self, registration: &PartitionRegistration) -> bool {
+    pub(crate) fn is_newer_than(&self, registration: &PartitionRegistration) -> bool {
         self.partition_epoch > registration.partition_epoch
     }
 
@@ -204,20 +204,20 @@ impl PartitionState {
     }
 
     /// True if this broker has led without interruption since `leader_epoch`.
-    pub fn has_led_since(&self, leader_epoch: i32) -> bool {
+    pub(crate) fn has_led_since(&self, leader_epoch: i32) -> bool {
         self.leadership
             .as_ref()
             .is_some_and(|leadership| leadership.first_epoch <= leader_epoch)
     }
 
     /// True if the records below `offset` were committed before the leadership of `leader_epoch` ended.
-    pub fn was_committed_before_resigning(&self, leader_epoch: i32, offset: i64) -> bool {
+    pub(crate) fn was_committed_before_resigning(&self, leader_epoch: i32, offset: i64) -> bool {
         let previous = self.previous_leadership.as_ref();
         previous.is_some_and(|(epochs, committed)| epochs.contains(&leader_epoch) && offset <= *committed)
     }
 
     /// An epoch that a request names must be the current one (KIP-320).
-    pub fn check_leader_epoch(&self, requested: Option<i32>) -> Result<(), ReplicaError> {
+    pub(crate) fn check_leader_epoch(&self, requested: Option<i32>) -> Result<(), ReplicaError> {
         let current = self.leader_epoch();
         match requested {
             Some(requested) if requested < current => {
@@ -231,11 +231,11 @@ impl PartitionState {
     }
 
     /// `min.insync.replicas`, but never more than there are replicas.
-    pub fn effective_min_isr(&self, min_insync_replicas: i32) -> usize {
+    pub(crate) fn effective_min_isr(&self, min_insync_replicas: i32) -> usize {
         (min_insync_replicas.max(0) as usize).min(self.registration.replicas.len().max(1))
     }
 
-    pub fn is_under_min_isr(&self, min_insync_replicas: i32) -> bool {
+    pub(crate) fn is_under_min_isr(&self, min_insync_replicas: i32) -> bool {
         self.isr.len() < self.effective_min_isr(min_insync_replicas)
     }
 
@@ -244,7 +244,7 @@ impl PartitionState {
     }
 
     /// A proposal only adds or only removes members, so the union is the larger of the two.
-    pub fn maximal_isr_size(&self) -> usize {
+    pub(crate) fn maximal_isr_size(&self) -> usize {
         self.isr.len().max(self.proposed_members().len())
     }
 
@@ -252,27 +252,27 @@ impl PartitionState {
         self.isr.contains(&replica_id) || self.proposed_members().iter().any(|(id, _)| *id == replica_id)
     }
 
-    pub fn follower(&self, replica_id: i32) -> Option<&FollowerProgress> {
+    pub(crate) fn follower(&self, replica_id: i32) -> Option<&FollowerProgress> {
         self.followers
             .iter()
             .find(|follower| follower.replica_id == replica_id)
     }
 
-    pub fn follower_mut(&mut self, replica_id: i32) -> Option<&mut FollowerProgress> {
+    pub(crate) fn follower_mut(&mut self, replica_id: i32) -> Option<&mut FollowerProgress> {
         self.followers
             .iter_mut()
             .find(|follower| follower.replica_id == replica_id)
     }
 
     /// A copy that replaces the leader's log has the same offsets, but at other positions in its files.
-    pub fn forget_file_positions(&mut self) {
+    pub(crate) fn forget_file_positions(&mut self) {
         for follower in &mut self.followers {
             follower.log_end = LogOffsetMetadata::offset_only(follower.log_end.message_offset);
         }
     }
 
     /// True if a follower that the controller could elect has not fetched from this leader since `since_ms`.
-    pub fn has_silent_successor(&self, since_ms: MonotonicMs) -> bool {
+    pub(crate) fn has_silent_successor(&self, since_ms: MonotonicMs) -> bool {
         self.followers.iter().any(|follower| {
             let id = follower.replica_id;
             (self.is_in_maximal_isr(id) || self.registration.elr.contains(&id))
@@ -344,7 +344,7 @@ impl PartitionState {
         replicas.find(|id| self.follower(*id).is_some() && self.isr.contains(id) && !self.is_withdrawn(*id))
     }
 
-    pub fn is_withdrawn(&self, replica_id: i32) -> bool {
+    pub(crate) fn is_withdrawn(&self, replica_id: i32) -> bool {
         self.registration.directory_of(replica_id) == Some(directory_id::LOST)
     }
 
@@ -368,7 +368,7 @@ impl PartitionState {
     /// It also waits for followers that are about to join: under load they could never reach it otherwise.
     /// Under min ISR it stands still, because the controller assumes that the replicas that left last (the
     /// eligible leader replicas, KIP-966) have every committed record.
-    pub fn decide_high_watermark(
+    pub(crate) fn decide_high_watermark(
         &mut self,
         log_end: LogOffsetMetadata,
         min_insync_replicas: i32,
@@ -418,7 +418,7 @@ impl PartitionState {
 
     /// Proposes to add a follower that has every committed record. A new leader's high watermark can be below
     /// what its predecessor committed, so the follower must have reached the start of the epoch, too.
-    pub fn propose_expansion(
+    pub(crate) fn propose_expansion(
         &mut self,
         replica_id: i32,
         high_watermark: i64,
@@ -458,7 +458,7 @@ impl PartitionState {
     }
 
     /// Proposes to remove the followers that have not caught up within `replica.lag.time.max.ms`.
-    pub fn propose_shrink(&mut self, log_end_offset: i64, now_ms: MonotonicMs) -> Option<IsrProposal> {
+    pub(crate) fn propose_shrink(&mut self, log_end_offset: i64, now_ms: MonotonicMs) -> Option<IsrProposal> {
         let stays = |id: &i32| {
             self.follower(*id)
                 .is_none_or(|follower| !self.lags(follower, log_end_offset, now_ms))
@@ -514,7 +514,7 @@ impl PartitionState {
     }
 
     /// Does nothing if metadata has ended the proposal in the meantime.
-    pub fn end_proposal(&mut self, proposal: &IsrProposal, decision: IsrDecision) {
+    pub(crate) fn end_proposal(&mut self, proposal: &IsrProposal, decision: IsrDecision) {
         if self.pending.as_ref() != Some(proposal) {
             return;
         }
@@ -577,7 +577,7 @@ struct FetchSeen {
 
 /// What the leader knows of one follower (Kafka's `Replica`). Offsets are -1 until it has fetched.
 #[derive(Debug, Clone)]
-pub struct FollowerProgress {
+pub(crate) struct FollowerProgress {
     pub replica_id: i32,
     pub broker_epoch: i64,
     pub log_start_offset: i64,

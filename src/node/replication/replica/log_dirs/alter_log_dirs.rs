@@ -556,7 +556,7 @@ impl ReplicaManager {
     }
 
     #[cfg(test)]
-    pub fn moving_replicas(&self) -> usize {
+    pub(crate) fn moving_replicas(&self) -> usize {
         self.moves.state.lock().moves.len()
     }
 }

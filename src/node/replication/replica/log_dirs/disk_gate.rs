@@ -350,7 +350,7 @@ impl DiskGate {
     }
 
     /// [`Self::run`] for work that normally needs only the page cache, and so may run inline.
-    pub fn run_quick<T: Send + 'static>(
+    pub(crate) fn run_quick<T: Send + 'static>(
         &self,
         log_dir: &Path,
         work: impl FnOnce() -> T + Send + 'static,

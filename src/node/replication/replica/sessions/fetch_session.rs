@@ -20,12 +20,12 @@ pub const INVALID_SESSION_ID: i32 = 0;
 pub const INITIAL_EPOCH: i32 = 0;
 pub const FINAL_EPOCH: i32 = -1;
 /// `KafkaBroker.MIN_INCREMENTAL_FETCH_SESSION_EVICTION_MS`.
-pub const MIN_EVICTION_MS: i64 = 120_000;
+pub(crate) const MIN_EVICTION_MS: i64 = 120_000;
 /// `KafkaBroker.NumFetchSessionCacheShards`.
-pub const SHARDS: i32 = 8;
+pub(crate) const SHARDS: i32 = 8;
 /// The limit on the partitions in all sessions of a shard, at about 300 bytes each plus the topic name. Kafka
 /// has no such limit. A fetcher that gets no session simply names all partitions in every request.
-pub const SHARD_PARTITIONS_MAX: usize = 250_000;
+pub(crate) const SHARD_PARTITIONS_MAX: usize = 250_000;
 /// `Topic.MAX_NAME_LENGTH`. A fetch with a longer name gets no session, which bounds the memory.
 const NAME_MAX: usize = 249;
 
@@ -43,7 +43,7 @@ impl FetchMetadata {
         epoch: FINAL_EPOCH,
     };
 
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.epoch == INITIAL_EPOCH || self.epoch == FINAL_EPOCH
     }
 }
@@ -163,7 +163,7 @@ impl FetchSession {
 
 /// A bounded number of sessions. Each is in `last_used`, and in the `evictable_` sets that apply to it.
 #[derive(Debug)]
-pub struct FetchSessionShard {
+pub(crate) struct FetchSessionShard {
     slots: usize,
     first_id: i32,
     id_range: i32,
@@ -179,7 +179,7 @@ pub struct FetchSessionShard {
 }
 
 /// Which shard a session id belongs to.
-pub fn shard_of(session_id: i32) -> usize {
+pub(crate) fn shard_of(session_id: i32) -> usize {
     let id_range = i32::MAX / SHARDS;
     (session_id / id_range).clamp(0, SHARDS - 1) as usize
 }

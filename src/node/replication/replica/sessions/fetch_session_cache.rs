@@ -12,7 +12,7 @@ use crate::sessions::fetch_session::{
 };
 use crate::sessions::idle_partitions::IdlePartitions;
 
-pub struct FetchSessionCache {
+pub(crate) struct FetchSessionCache {
     shards: Vec<Mutex<FetchSessionShard>>,
     next_shard: AtomicUsize,
 }

@@ -147,7 +147,7 @@ impl WatchedPartitions {
 
 /// The idle partitions of one fetch session.
 #[derive(Debug)]
-pub struct IdlePartitions {
+pub(crate) struct IdlePartitions {
     session_id: i32,
     watched: Mutex<WatchedPartitions>,
     changed: Arc<ChangedPartitions>,

@@ -10,7 +10,7 @@
 //! ```
 
 pub mod fetch_session;
-pub mod fetch_session_cache;
+pub(crate) mod fetch_session_cache;
 #[cfg(test)]
 mod fetch_session_model_test;
 pub(super) mod idle_fetches;

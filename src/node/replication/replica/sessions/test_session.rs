@@ -12,7 +12,7 @@ use crate::{
 use kavka_security::Principal;
 
 #[derive(Clone)]
-pub struct TestSession {
+pub(crate) struct TestSession {
     pub params: FetchParams,
     pub principal: Principal,
     pub metadata: FetchMetadata,
@@ -90,7 +90,7 @@ pub async fn read_all(
 }
 
 /// The partitions' results in the order of the request.
-pub type FetchResult = Vec<(TopicIdPartition, FetchPartitionData)>;
+pub(crate) type FetchResult = Vec<(TopicIdPartition, FetchPartitionData)>;
 
 impl ReplicaManager {
     /// A shorthand for `read_all`, for the tests that know nothing of sessions.

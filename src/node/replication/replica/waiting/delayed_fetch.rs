@@ -342,7 +342,7 @@ impl ReplicaManager {
 
     /// Counts the bytes of `answers` for the metrics and the replication throttle. It is for a fetch with
     /// `may_be_withheld`, whose response a quota can still drop. Other fetches count theirs as they end.
-    pub fn record_sent(&self, params: &FetchParams, answers: &[SessionResponse]) {
+    pub(crate) fn record_sent(&self, params: &FetchParams, answers: &[SessionResponse]) {
         for answer in answers.iter().filter(|answer| !answer.data.records.is_empty()) {
             let name = TopicPartition {
                 topic: answer.partition.topic.clone().unwrap_or_default(),

@@ -4,6 +4,6 @@
 
 pub mod delayed_copy;
 pub mod delayed_delete_records;
-pub mod delayed_fetch;
+pub(crate) mod delayed_fetch;
 pub mod delayed_produce;
-pub mod purgatory;
+pub(crate) mod purgatory;

@@ -27,7 +27,7 @@ use kavka_log::{FetchIsolation, OffsetListener};
 
 /// A countdown that wakes a request at zero. A fetch counts bytes; other requests count partitions.
 #[derive(Debug)]
-pub struct Waiter {
+pub(crate) struct Waiter {
     missing: AtomicUsize,
     notify: Notify,
 }
@@ -146,14 +146,14 @@ impl IdleWatch {
 
 /// An offset that a request waits for.
 #[derive(Debug, Clone, Copy)]
-pub enum Watermark {
+pub(crate) enum Watermark {
     High(i64),
     Low(i64),
 }
 
 /// The size and kind of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NewBytes {
+pub(crate) enum NewBytes {
     Records(usize),
     /// A transaction marker can make any number of earlier bytes visible to read_committed consumers.
     Marker(usize),
@@ -178,7 +178,7 @@ struct WatchSlots {
 
 /// The requests that wait for one partition.
 #[derive(Debug, Default)]
-pub struct WaitList {
+pub(crate) struct WaitList {
     watches: Mutex<WatchSlots>,
 }
 
@@ -334,10 +334,12 @@ impl WaitList {
     }
 
     /// The number of watches that have not ended.
+    #[cfg(test)]
     pub fn len(&self) -> usize {
         self.watches.lock().slots.iter().flatten().count()
     }
 
+    #[cfg(test)]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -351,7 +353,7 @@ impl OffsetListener for WaitList {
 
 /// A registration in a `WaitList`. It ends when this is dropped.
 #[derive(Debug)]
-pub struct WatchGuard {
+pub(crate) struct WatchGuard {
     list: Arc<WaitList>,
     index: usize,
 }

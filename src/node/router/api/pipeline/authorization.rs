@@ -69,12 +69,17 @@ impl RequestContext {
     }
 
     /// A denial is logged.
-    pub fn is_authorized(&self, operation: AclOperation, resource_type: ResourceType, name: &str) -> bool {
+    pub(crate) fn is_authorized(
+        &self,
+        operation: AclOperation,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> bool {
         self.decide(operation, resource_type, name, Audit::Always)
     }
 
     /// A denial is not logged. This is for lists, and for a permission that has an alternative.
-    pub fn is_authorized_quietly(
+    pub(crate) fn is_authorized_quietly(
         &self,
         operation: AclOperation,
         resource_type: ResourceType,
@@ -176,7 +181,7 @@ impl RequestContext {
     }
 
     /// Fails with a message that names the missing permission.
-    pub fn authorize_cluster(&self, operation: AclOperation) -> Result<(), ApiError> {
+    pub(crate) fn authorize_cluster(&self, operation: AclOperation) -> Result<(), ApiError> {
         self.authorize(operation, ResourceType::Cluster, CLUSTER_NAME)
             .map_err(|error| {
                 let message = format!(

@@ -67,7 +67,7 @@ impl CurrentLeaders {
         (leader, leader_epoch)
     }
 
-    pub fn into_endpoints(self) -> Vec<LeaderEndpoint> {
+    pub(crate) fn into_endpoints(self) -> Vec<LeaderEndpoint> {
         self.endpoints.into_values().collect()
     }
 }

@@ -7,13 +7,13 @@ use kavka_protocol::StrBytes;
 use kavka_protocol::messages::BrokerId;
 
 #[derive(Clone, Copy)]
-pub struct ClusterView<'a> {
+pub(crate) struct ClusterView<'a> {
     pub image: &'a MetadataImage,
     pub listener: &'a str,
 }
 
 /// A broker and its endpoint on the listener.
-pub struct BrokerNode<'a> {
+pub(crate) struct BrokerNode<'a> {
     pub broker: &'a BrokerRegistration,
     pub endpoint: &'a Endpoint,
 }

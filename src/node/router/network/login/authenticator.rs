@@ -34,9 +34,9 @@ pub struct SaslSession {
     pub principal: Principal,
     pub mechanism_name: String,
     /// With `None`, the session never expires.
-    pub lifetime_ms: Option<i64>,
+    pub(crate) lifetime_ms: Option<i64>,
     /// False if the client's versions cannot tell it the lifetime.
-    pub can_reauthenticate: bool,
+    pub(crate) can_reauthenticate: bool,
 }
 
 pub enum LoginStep {
@@ -49,12 +49,12 @@ pub enum LoginStep {
 #[derive(Debug)]
 pub struct LoginFailure {
     pub reason: String,
-    pub last_answer: LastAnswer,
+    pub(crate) last_answer: LastAnswer,
 }
 
 /// What the client gets before its connection is closed.
 #[derive(Debug)]
-pub enum LastAnswer {
+pub(crate) enum LastAnswer {
     Nothing,
     Response(ResponseFrame),
     /// This request is answered with ILLEGAL_SASL_STATE and the reason.
@@ -103,16 +103,16 @@ impl SaslAuthenticator {
         }
     }
 
-    pub fn versions_sent(&mut self) {
+    pub(crate) fn versions_sent(&mut self) {
         self.state = LoginState::Handshake;
     }
 
     /// True if the next step may wait for a file or another server.
-    pub fn may_block(&self) -> bool {
+    pub(crate) fn may_block(&self) -> bool {
         matches!(&self.state, LoginState::Tokens(tokens) if tokens.mechanism.server.may_block())
     }
 
-    pub fn claimed_credential(&self) -> Option<CredentialId> {
+    pub(crate) fn claimed_credential(&self) -> Option<CredentialId> {
         match &self.state {
             LoginState::Tokens(tokens) => tokens.exchange.claimed_credential(),
             _ => None,

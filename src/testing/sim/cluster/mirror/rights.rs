@@ -118,7 +118,10 @@ impl Sites {
 
     /// The destination denies the programs of `link` this group until the faults are healed.
     pub fn deny_group(&mut self, link: Link, group: &str) {
-        self.create_acls(link.to, denial(link, ResourceType::Group, group, codes::ALL_OPERATIONS));
+        self.create_acls(
+            link.to,
+            denial(link, ResourceType::Group, group, codes::ALL_OPERATIONS),
+        );
     }
 
     pub fn admit_leaver(&mut self, site: SiteId) {

@@ -15,7 +15,7 @@ use crate::sasl::oauthbearer::token_cache::TokenCache;
 use crate::sasl::oauthbearer::token_request::JWT_CLIENT_ASSERTION;
 use kavka_config::{ConfigError, ListenerSettings};
 
-pub enum StrimziLogin {
+pub(crate) enum StrimziLogin {
     Given(GivenSecret),
     Provider(Box<GrantRequest>, TokenCache),
 }
@@ -53,7 +53,7 @@ impl StrimziLogin {
     }
 }
 
-pub struct GrantRequest {
+pub(crate) struct GrantRequest {
     endpoint: HttpEndpoint,
     grant: OAuthGrant,
     retries: u64,

@@ -29,7 +29,7 @@ pub(super) const KNOWN: &str = "access.token access.token.is.jwt access.token.lo
     token.endpoint.uri tokens.not.jwt userinfo.endpoint.uri username.claim username.prefix valid.issuer.uri \
     valid.token.type validation.skip.type.check";
 
-pub struct StrimziOptions<'a> {
+pub(crate) struct StrimziOptions<'a> {
     pub(super) listener_name: &'a str,
     pub(super) jaas: &'a BTreeMap<String, String>,
     /// True if a request has set the JAAS line, and not the node's file.

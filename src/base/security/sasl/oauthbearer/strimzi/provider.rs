@@ -78,7 +78,7 @@ pub(super) fn basic_credentials(id: &str, secret: &str) -> String {
 }
 
 /// A token or an assertion.
-pub enum GivenSecret {
+pub(crate) enum GivenSecret {
     Text(String),
     /// Another program keeps the file current, so each use reads it.
     File(PathBuf),

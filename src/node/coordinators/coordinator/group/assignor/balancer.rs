@@ -13,7 +13,7 @@
 use kavka_collections::stable_sort::StableSort;
 
 #[derive(Default)]
-pub struct Balancer {
+pub(crate) struct Balancer {
     /// Member indexes, sorted by load and then by index.
     members: Vec<usize>,
     least: LeastLoaded,

@@ -29,7 +29,7 @@ pub type GroupAssignment = BTreeMap<StrBytes, Arc<TopicPartitions>>;
 pub struct MemberSpec {
     pub instance_id: Option<StrBytes>,
     /// The existing topics that the member subscribes to, by name or by pattern.
-    pub subscribed_topic_ids: Arc<BTreeSet<Uuid>>,
+    pub(crate) subscribed_topic_ids: Arc<BTreeSet<Uuid>>,
     /// The previous target. It may contain topics that are deleted or no longer subscribed to.
     pub assignment: Arc<TopicPartitions>,
 }
@@ -45,7 +45,7 @@ pub struct GroupSpec {
     /// All topics that members subscribe to.
     pub topics: BTreeMap<Uuid, TopicSpec>,
     /// True if all members subscribe to the same names, including names for which no topic exists.
-    pub is_homogeneous: bool,
+    pub(crate) is_homogeneous: bool,
 }
 
 impl GroupSpec {
@@ -55,7 +55,7 @@ impl GroupSpec {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Assignor {
+pub(crate) enum Assignor {
     Uniform,
     Range,
 }

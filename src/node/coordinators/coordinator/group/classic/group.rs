@@ -29,7 +29,7 @@ use kavka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kavka_protocol::records::group::GroupMetadataValue;
 use kavka_protocol::{ErrorCode, StrBytes};
 
-pub const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
+pub(crate) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
 
 /// The last argument of `count_names`: whether the names get one member more, or one less.
 const COUNT_IN: bool = true;
@@ -54,7 +54,7 @@ impl ClassicGroupState {
         }
     }
 
-    pub fn may_become(self, next: ClassicGroupState) -> bool {
+    pub(crate) fn may_become(self, next: ClassicGroupState) -> bool {
         match next {
             Empty | CompletingRebalance => self == PreparingRebalance,
             PreparingRebalance => matches!(self, Stable | CompletingRebalance | Empty),
@@ -80,7 +80,7 @@ impl MemberProtocol {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ClassicGroupMember {
     pub member_id: StrBytes,
-    pub group_instance_id: Option<StrBytes>,
+    pub(crate) group_instance_id: Option<StrBytes>,
     pub client_id: StrBytes,
     pub client_host: StrBytes,
     pub rebalance_timeout_ms: i32,
@@ -94,9 +94,9 @@ pub struct ClassicGroupMember {
     /// True until the member's first JoinGroup is answered.
     pub is_new: bool,
     /// Set while the member's JoinGroup is parked. Its response is sent under this token.
-    pub awaiting_join: Option<Token>,
+    pub(crate) awaiting_join: Option<Token>,
     /// Set while the member's SyncGroup is parked.
-    pub awaiting_sync: Option<Token>,
+    pub(crate) awaiting_sync: Option<Token>,
 }
 
 impl ClassicGroupMember {
@@ -106,7 +106,7 @@ impl ClassicGroupMember {
     }
 
     /// A member with a parked request need not send heartbeats, except a new one, whose client may be gone.
-    pub fn has_satisfied_heartbeat(&self) -> bool {
+    pub(crate) fn has_satisfied_heartbeat(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
 
@@ -132,14 +132,14 @@ pub struct ClassicGroup {
     /// Ids that were given out and have not joined yet (KIP-394).
     pending_join_members: HashSet<StrBytes>,
     /// Members that have not sent SyncGroup in this generation.
-    pub pending_sync_members: BTreeSet<StrBytes>,
+    pub(crate) pending_sync_members: BTreeSet<StrBytes>,
     awaiting_join_count: usize,
     /// How many members support each protocol.
     supported_protocols: NameCounts,
     /// `None` if the members are not consumers or a subscription cannot be read.
     subscribed_topics: Option<HashSet<StrBytes>>,
     /// True if a member has joined during the current delay of the initial rebalance.
-    pub new_member_added: bool,
+    pub(crate) new_member_added: bool,
 }
 
 impl ClassicGroup {
@@ -151,7 +151,7 @@ impl ClassicGroup {
         }
     }
 
-    pub fn from_record(group_id: StrBytes, value: &GroupMetadataValue) -> Self {
+    pub(crate) fn from_record(group_id: StrBytes, value: &GroupMetadataValue) -> Self {
         let protocol_type = owned(&value.protocol_type);
         let mut group = Self {
             group_id,
@@ -189,7 +189,11 @@ impl ClassicGroup {
     }
 
     /// Turns a new group into a stable one with these consumers, without a rebalance. A downgrade uses this.
-    pub fn adopt_consumers(&mut self, generation_id: i32, members: impl Iterator<Item = ClassicGroupMember>) {
+    pub(crate) fn adopt_consumers(
+        &mut self,
+        generation_id: i32,
+        members: impl Iterator<Item = ClassicGroupMember>,
+    ) {
         for member in members {
             self.add(member, &StrBytes::from_static_str(CONSUMER_PROTOCOL_TYPE));
         }
@@ -206,7 +210,7 @@ impl ClassicGroup {
         self.state
     }
 
-    pub fn previous_state(&self) -> ClassicGroupState {
+    pub(crate) fn previous_state(&self) -> ClassicGroupState {
         self.previous_state
     }
 
@@ -214,7 +218,7 @@ impl ClassicGroup {
         self.state == state
     }
 
-    pub fn current_state_timestamp_ms(&self) -> Option<i64> {
+    pub(crate) fn current_state_timestamp_ms(&self) -> Option<i64> {
         self.current_state_timestamp_ms
     }
 
@@ -242,7 +246,7 @@ impl ClassicGroup {
         self.members.values()
     }
 
-    pub fn member_ids(&self) -> Vec<StrBytes> {
+    pub(crate) fn member_ids(&self) -> Vec<StrBytes> {
         self.members.keys().cloned().collect()
     }
 
@@ -250,11 +254,11 @@ impl ClassicGroup {
         self.members.get(member_id)
     }
 
-    pub fn member_mut(&mut self, member_id: &StrBytes) -> Option<&mut ClassicGroupMember> {
+    pub(crate) fn member_mut(&mut self, member_id: &StrBytes) -> Option<&mut ClassicGroupMember> {
         self.members.get_mut(member_id)
     }
 
-    pub fn has_member(&self, member_id: &StrBytes) -> bool {
+    pub(crate) fn has_member(&self, member_id: &StrBytes) -> bool {
         self.members.contains_key(member_id)
     }
 
@@ -266,46 +270,46 @@ impl ClassicGroup {
         self.members.is_empty()
     }
 
-    pub fn is_pending_member(&self, member_id: &StrBytes) -> bool {
+    pub(crate) fn is_pending_member(&self, member_id: &StrBytes) -> bool {
         self.pending_join_members.contains(member_id)
     }
 
-    pub fn add_pending_member(&mut self, member_id: StrBytes) {
+    pub(crate) fn add_pending_member(&mut self, member_id: StrBytes) {
         debug_assert!(!self.has_member(&member_id));
         self.pending_join_members.insert(member_id);
     }
 
-    pub fn static_member_id(&self, group_instance_id: &StrBytes) -> Option<&StrBytes> {
+    pub(crate) fn static_member_id(&self, group_instance_id: &StrBytes) -> Option<&StrBytes> {
         self.static_members.get(group_instance_id)
     }
 
-    pub fn awaiting_join_count(&self) -> usize {
+    pub(crate) fn awaiting_join_count(&self) -> usize {
         self.awaiting_join_count
     }
 
     /// True for a group that only stores offsets and never had a member.
     #[cfg(test)]
-    pub fn is_simple(&self) -> bool {
+    pub(crate) fn is_simple(&self) -> bool {
         self.protocol_type.is_none() && self.is_in(Empty) && self.pending_join_members.is_empty()
     }
 
-    pub fn uses_consumer_group_protocol(&self) -> bool {
+    pub(crate) fn uses_consumer_group_protocol(&self) -> bool {
         self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE)
     }
 
     /// If the subscriptions of consumers are unknown, every topic counts as subscribed.
-    pub fn is_subscribed_to(&self, topic: &StrBytes) -> bool {
+    pub(crate) fn is_subscribed_to(&self, topic: &StrBytes) -> bool {
         match &self.subscribed_topics {
             Some(topics) => topics.contains(topic),
             None => self.uses_consumer_group_protocol(),
         }
     }
 
-    pub fn knows_subscribed_topics(&self) -> bool {
+    pub(crate) fn knows_subscribed_topics(&self) -> bool {
         self.subscribed_topics.is_some()
     }
 
-    pub fn transition_to(&mut self, state: ClassicGroupState, now_ms: i64) {
+    pub(crate) fn transition_to(&mut self, state: ClassicGroupState, now_ms: i64) {
         assert!(
             self.state.may_become(state),
             "group {} cannot go from {} to {}",
@@ -323,7 +327,7 @@ impl ClassicGroup {
         timeouts.max().unwrap_or(0).max(0)
     }
 
-    pub fn has_all_members_joined(&self) -> bool {
+    pub(crate) fn has_all_members_joined(&self) -> bool {
         self.members.len() == self.awaiting_join_count && self.pending_join_members.is_empty()
     }
 
@@ -363,7 +367,7 @@ impl ClassicGroup {
     }
 
     /// Gives the member of an instance a new id. Returns the member as it was, with its parked requests.
-    pub fn rename_static_member(
+    pub(crate) fn rename_static_member(
         &mut self,
         instance_id: &StrBytes,
         new_member_id: &StrBytes,
@@ -391,7 +395,7 @@ impl ClassicGroup {
     }
 
     /// Copies the protocols, the timeouts and the parked JoinGroup of `update` to the member with its id.
-    pub fn update_member(&mut self, update: ClassicGroupMember) {
+    pub(crate) fn update_member(&mut self, update: ClassicGroupMember) {
         let Some(member) = self.members.get_mut(&update.member_id) else {
             return;
         };
@@ -406,17 +410,17 @@ impl ClassicGroup {
         member.held = None;
     }
 
-    pub fn take_awaiting_join(&mut self, member_id: &StrBytes) -> Option<Token> {
+    pub(crate) fn take_awaiting_join(&mut self, member_id: &StrBytes) -> Option<Token> {
         let token = self.members.get_mut(member_id)?.awaiting_join.take()?;
         self.awaiting_join_count -= 1;
         Some(token)
     }
 
-    pub fn take_awaiting_sync(&mut self, member_id: &StrBytes) -> Option<Token> {
+    pub(crate) fn take_awaiting_sync(&mut self, member_id: &StrBytes) -> Option<Token> {
         self.members.get_mut(member_id)?.awaiting_sync.take()
     }
 
-    pub fn not_yet_rejoined_dynamic_members(&self) -> Vec<StrBytes> {
+    pub(crate) fn not_yet_rejoined_dynamic_members(&self) -> Vec<StrBytes> {
         let late = |member: &&ClassicGroupMember| {
             member.awaiting_join.is_none() && member.group_instance_id.is_none()
         };
@@ -427,7 +431,7 @@ impl ClassicGroup {
     }
 
     /// Replaces a leader that has not rejoined. Returns false if no member has rejoined.
-    pub fn maybe_elect_new_joined_leader(&mut self) -> bool {
+    pub(crate) fn maybe_elect_new_joined_leader(&mut self) -> bool {
         let Some(leader) = self.leader_id.as_ref().and_then(|id| self.members.get(id)) else {
             return false;
         };
@@ -442,7 +446,7 @@ impl ClassicGroup {
     }
 
     /// True if a member of this type shares at least one protocol with all present members.
-    pub fn supports_protocols(&self, protocol_type: &StrBytes, protocols: &[MemberProtocol]) -> bool {
+    pub(crate) fn supports_protocols(&self, protocol_type: &StrBytes, protocols: &[MemberProtocol]) -> bool {
         if self.is_in(Empty) {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
@@ -451,7 +455,7 @@ impl ClassicGroup {
     }
 
     /// Each member votes for the first of its protocols that all members support.
-    pub fn select_protocol(&self) -> Option<StrBytes> {
+    pub(crate) fn select_protocol(&self) -> Option<StrBytes> {
         let mut votes: IndexMap<StrBytes, usize> = IndexMap::new();
         for member in self.members() {
             if let Some(name) = member.protocol_names().find(|name| self.all_support(name)) {
@@ -466,7 +470,7 @@ impl ClassicGroup {
     }
 
     /// Starts the next generation with the present members, all of which then owe a SyncGroup.
-    pub fn init_next_generation(&mut self, now_ms: i64) {
+    pub(crate) fn init_next_generation(&mut self, now_ms: i64) {
         // Java's int wraps too.
         self.generation_id = self.generation_id.wrapping_add(1);
         self.protocol_name = self.select_protocol();
@@ -505,7 +509,7 @@ impl ClassicGroup {
     }
 
     /// The members and their subscriptions, from which the leader computes the assignment.
-    pub fn current_members(&self) -> Vec<JoinGroupResponseMember> {
+    pub(crate) fn current_members(&self) -> Vec<JoinGroupResponseMember> {
         let protocol = self.protocol_name.clone().unwrap_or_default();
         self.members
             .values()
@@ -525,7 +529,7 @@ impl ClassicGroup {
     }
 
     /// Checks that the member exists and, if it is static, that its instance has no newer member.
-    pub fn validate_member(
+    pub(crate) fn validate_member(
         &self,
         member_id: &StrBytes,
         group_instance_id: Option<&StrBytes>,
@@ -544,7 +548,7 @@ impl ClassicGroup {
     }
 
     /// Like [`Self::validate_member`], for a request that also names a generation, in `sender.epoch`.
-    pub fn validate_generation(&self, sender: MemberClaim) -> Result<(), ErrorCode> {
+    pub(crate) fn validate_generation(&self, sender: MemberClaim) -> Result<(), ErrorCode> {
         self.validate_member(sender.member_id, sender.instance_id)?;
         match sender.epoch == self.generation_id {
             true => Ok(()),
@@ -552,7 +556,11 @@ impl ClassicGroup {
         }
     }
 
-    pub fn validate_offset_commit(&self, sender: MemberClaim, transactional: bool) -> Result<(), ErrorCode> {
+    pub(crate) fn validate_offset_commit(
+        &self,
+        sender: MemberClaim,
+        transactional: bool,
+    ) -> Result<(), ErrorCode> {
         let names_generation = sender.epoch >= 0;
         if !names_generation && self.is_in(Empty) {
             // The sender is an admin client, or a consumer that assigns its partitions itself.

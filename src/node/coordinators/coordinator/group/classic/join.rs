@@ -23,7 +23,7 @@ use kavka_security::acl::Requester;
 use kavka_telemetry::info;
 
 /// A new member cannot send heartbeats before its first JoinGroup is answered, so its first session is long.
-pub const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60 * 1000;
+pub(crate) const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60 * 1000;
 /// Records and the older versions of requests cannot hold a longer string.
 const MEMBER_ID_BYTES_MAX: usize = i16::MAX as usize;
 

@@ -30,7 +30,7 @@ use kavka_protocol::{ErrorCode, StrBytes};
 
 /// One request or timer at work on a classic group. It changes the group directly, and collects the records,
 /// timers and replies that follow from the change.
-pub struct ClassicOperation<'a> {
+pub(crate) struct ClassicOperation<'a> {
     group: &'a mut ClassicGroup,
     config: &'a GroupConfig,
     now_ms: i64,
@@ -39,7 +39,7 @@ pub struct ClassicOperation<'a> {
 
 impl GroupShard {
     /// Runs `operation` on a group. Returns `None` if there is no classic group with this id.
-    pub fn with_classic<T>(
+    pub(crate) fn with_classic<T>(
         &mut self,
         context: &OperationContext,
         group_id: &StrBytes,
@@ -130,17 +130,17 @@ impl<'a> ClassicOperation<'a> {
     }
 }
 
-pub fn join_error(member_id: &StrBytes, error: ErrorCode) -> GroupReply {
+pub(crate) fn join_error(member_id: &StrBytes, error: ErrorCode) -> GroupReply {
     let response = JoinGroupResponse::default().with_member_id(member_id.clone());
     GroupReply::Join(response.with_error_code(error.code()))
 }
 
-pub fn sync_error(error: ErrorCode) -> GroupReply {
+pub(crate) fn sync_error(error: ErrorCode) -> GroupReply {
     GroupReply::Sync(SyncGroupResponse::default().with_error_code(error.code()))
 }
 
 /// Answers every parked JoinGroup and SyncGroup of the group with `error`.
-pub fn fail_parked_requests(group: &mut ClassicGroup, error: ErrorCode) -> Vec<GroupEffect> {
+pub(crate) fn fail_parked_requests(group: &mut ClassicGroup, error: ErrorCode) -> Vec<GroupEffect> {
     let mut effects = Vec::new();
     for member_id in group.member_ids() {
         if let Some(token) = group.take_awaiting_join(&member_id) {

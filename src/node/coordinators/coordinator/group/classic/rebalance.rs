@@ -102,13 +102,13 @@ impl ClassicOperation<'_> {
 
 /// Cancels the timers of a group that is removed, or upgraded to a consumer group. The session timers stay,
 /// because the change is undone if its records cannot be committed.
-pub fn cancel_rebalance_timers(group: &ClassicGroup) -> [GroupEffect; 2] {
+pub(crate) fn cancel_rebalance_timers(group: &ClassicGroup) -> [GroupEffect; 2] {
     // The generation is no part of a timer's key, so 0 stands for any.
     [ClassicTimer::CompleteJoin, ClassicTimer::PendingSync(0)].map(|timer| timer.of(group).cancel())
 }
 
 /// For a group whose removal or upgrade is undone. Its timers were cancelled, or may have fired meanwhile.
-pub fn restart_timers(group: &ClassicGroup) -> impl Iterator<Item = GroupEffect> {
+pub(crate) fn restart_timers(group: &ClassicGroup) -> impl Iterator<Item = GroupEffect> {
     let sessions = group.members().map(move |member| {
         let timer = ClassicTimer::Session(member.member_id.clone());
         timer.of(group).after_if_absent(member.session_timeout_ms)

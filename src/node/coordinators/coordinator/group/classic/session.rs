@@ -55,7 +55,7 @@ impl GroupShard {
 }
 
 /// Calls `leave` for each member of a LeaveGroup and collects the results into the response.
-pub fn leave_each(
+pub(crate) fn leave_each(
     members: &[MemberIdentity],
     mut leave: impl FnMut(&MemberIdentity) -> Result<(), ErrorCode>,
 ) -> LeaveGroupResponse {

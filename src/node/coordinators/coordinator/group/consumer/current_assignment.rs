@@ -24,7 +24,7 @@ use kavka_collections::stable_sort::CollectByInsert;
 use kavka_protocol::{ApiError, ErrorCode};
 
 /// The inputs of one step.
-pub struct Reconciliation<'a> {
+pub(crate) struct Reconciliation<'a> {
     pub target_epoch: i32,
     pub target: &'a TopicPartitions,
     pub subscribed_topic_ids: &'a BTreeSet<Uuid>,

@@ -15,7 +15,7 @@ const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
 impl GroupShard {
-    pub fn describe_consumer_group(&self, group_id: &StrBytes) -> DescribedGroup {
+    pub(crate) fn describe_consumer_group(&self, group_id: &StrBytes) -> DescribedGroup {
         let described = DescribedGroup::default().with_group_id(GroupId(group_id.clone()));
         let group = match self.known_consumer_group(group_id) {
             Ok(group) => group,

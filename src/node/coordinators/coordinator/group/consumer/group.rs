@@ -25,12 +25,12 @@ const COUNT_OUT: bool = false;
 
 /// How many members subscribe to a topic by its name, and how many patterns match it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct SubscriptionCount {
+pub(crate) struct SubscriptionCount {
     pub by_name: usize,
     pub by_regex: usize,
 }
 
-pub type SubscribedTopics = BTreeMap<StrBytes, SubscriptionCount>;
+pub(crate) type SubscribedTopics = BTreeMap<StrBytes, SubscriptionCount>;
 
 /// The topics that a pattern matches.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -97,7 +97,7 @@ impl ConsumerGroup {
         }
     }
 
-    pub fn is_reconciled_except(&self, member: &ConsumerMember) -> bool {
+    pub(crate) fn is_reconciled_except(&self, member: &ConsumerMember) -> bool {
         let mut others = self
             .members()
             .values()
@@ -105,50 +105,50 @@ impl ConsumerGroup {
         others.all(|other| other.is_reconciled_to(self.assignment_epoch()))
     }
 
-    pub fn has_subscription_metadata_record(&self) -> bool {
+    pub(crate) fn has_subscription_metadata_record(&self) -> bool {
         self.has_subscription_metadata_record
     }
 
-    pub fn subscribed_topics(&self) -> &SubscribedTopics {
+    pub(crate) fn subscribed_topics(&self) -> &SubscribedTopics {
         &self.subscribed_topics
     }
 
-    pub fn is_homogeneous(&self) -> bool {
+    pub(crate) fn is_homogeneous(&self) -> bool {
         is_homogeneous(&self.subscribed_regexes, &self.subscribed_topics, self.len())
     }
 
-    pub fn regexes(&self) -> &BTreeMap<StrBytes, Arc<ResolvedRegex>> {
+    pub(crate) fn regexes(&self) -> &BTreeMap<StrBytes, Arc<ResolvedRegex>> {
         &self.regexes
     }
 
-    pub fn subscribed_regexes(&self) -> &NameCounts {
+    pub(crate) fn subscribed_regexes(&self) -> &NameCounts {
         &self.subscribed_regexes
     }
 
-    pub fn subscribers_of_regex(&self, regex: &StrBytes) -> usize {
+    pub(crate) fn subscribers_of_regex(&self, regex: &StrBytes) -> usize {
         self.subscribed_regexes.get(regex).copied().unwrap_or(0)
     }
 
     /// True if a member is assigned the partition or has yet to revoke it.
-    pub fn is_held(&self, topic_id: Uuid, partition: i32) -> bool {
+    pub(crate) fn is_held(&self, topic_id: Uuid, partition: i32) -> bool {
         // A member has the leave epoch while its records are being deleted, and then holds nothing.
         let epoch = self.partition_epochs.get(&(topic_id, partition));
         epoch.is_some_and(|epoch| *epoch != LEAVE_GROUP_MEMBER_EPOCH)
     }
 
     #[cfg(test)]
-    pub fn held_partitions(&self) -> impl Iterator<Item = &(Uuid, i32)> {
+    pub(crate) fn held_partitions(&self) -> impl Iterator<Item = &(Uuid, i32)> {
         self.partition_epochs.keys()
     }
 
     /// The assignor that most members ask for. A tie always has the same winner. In Kafka the winner depends
     /// on who asks, so such a group gets a new epoch with every heartbeat.
-    pub fn preferred_server_assignor(&self) -> Option<StrBytes> {
+    pub(crate) fn preferred_server_assignor(&self) -> Option<StrBytes> {
         most_voted(self.server_assignors.clone().into_iter())
     }
 
     /// The preferred assignor once `member` has become `updated`.
-    pub fn server_assignor_with(
+    pub(crate) fn server_assignor_with(
         &self,
         member: &ConsumerMember,
         updated: &ConsumerMember,
@@ -160,7 +160,7 @@ impl ConsumerGroup {
     }
 
     /// The subscribed patterns once `member` has become `updated`.
-    pub fn regexes_with(&self, member: &ConsumerMember, updated: &ConsumerMember) -> NameCounts {
+    pub(crate) fn regexes_with(&self, member: &ConsumerMember, updated: &ConsumerMember) -> NameCounts {
         let mut counts = self.subscribed_regexes.clone();
         if member.regex() != updated.regex() {
             count_names(&mut counts, member.regex(), COUNT_OUT);
@@ -170,7 +170,7 @@ impl ConsumerGroup {
     }
 
     /// The subscribed topics once `member` has become `updated`.
-    pub fn topics_with(&self, member: &ConsumerMember, updated: &ConsumerMember) -> SubscribedTopics {
+    pub(crate) fn topics_with(&self, member: &ConsumerMember, updated: &ConsumerMember) -> SubscribedTopics {
         let mut topics = self.subscribed_topics.clone();
         subscribe_by_name(&mut topics, member, COUNT_OUT);
         subscribe_by_name(&mut topics, updated, COUNT_IN);
@@ -186,7 +186,7 @@ impl ConsumerGroup {
     }
 
     /// The subscribed topics once these members and patterns are removed.
-    pub fn topics_without(
+    pub(crate) fn topics_without(
         &self,
         members: &[Arc<ConsumerMember>],
         regexes: &BTreeSet<StrBytes>,
@@ -205,7 +205,11 @@ impl ConsumerGroup {
 /// Members that use the classic protocol.
 impl ConsumerGroup {
     /// True if a member of this type shares at least one protocol with all classic members.
-    pub fn supports_classic_protocols(&self, protocol_type: &StrBytes, protocols: &[MemberProtocol]) -> bool {
+    pub(crate) fn supports_classic_protocols(
+        &self,
+        protocol_type: &StrBytes,
+        protocols: &[MemberProtocol],
+    ) -> bool {
         if **protocol_type != *CONSUMER_PROTOCOL_TYPE {
             return false;
         }
@@ -219,7 +223,7 @@ impl ConsumerGroup {
     }
 
     /// `members` must be distinct members of this group.
-    pub fn all_use_classic_protocol_except(&self, members: &[Arc<ConsumerMember>]) -> bool {
+    pub(crate) fn all_use_classic_protocol_except(&self, members: &[Arc<ConsumerMember>]) -> bool {
         let classic = members.iter().filter(|member| member.uses_classic_protocol());
         let other_classic_members = self.classic_member_count - classic.count();
         let other_members = self.len() - members.len();
@@ -227,7 +231,7 @@ impl ConsumerGroup {
     }
 
     /// True if another member still holds a partition of this member's target.
-    pub fn waits_for_unreleased_partition(&self, member: &ConsumerMember) -> bool {
+    pub(crate) fn waits_for_unreleased_partition(&self, member: &ConsumerMember) -> bool {
         if member.state != MemberState::UnreleasedPartitions {
             return false;
         }
@@ -342,7 +346,7 @@ fn subscribe_by_name(topics: &mut SubscribedTopics, member: &ConsumerMember, add
     }
 }
 
-pub fn subscribe_by_regex(topics: &mut SubscribedTopics, resolved: &ResolvedRegex, add: bool) {
+pub(crate) fn subscribe_by_regex(topics: &mut SubscribedTopics, resolved: &ResolvedRegex, add: bool) {
     for topic in &resolved.topics {
         change_count(topics, topic, |count| match add {
             true => count.by_regex += 1,
@@ -353,7 +357,7 @@ pub fn subscribe_by_regex(topics: &mut SubscribedTopics, resolved: &ResolvedRege
 
 /// True if all members subscribe to the same topics, by the test of Kafka's `ConsumerGroup.subscriptionType`:
 /// without patterns, all members name every topic. Otherwise all use one pattern, and none names a topic.
-pub fn is_homogeneous(regexes: &NameCounts, topics: &SubscribedTopics, members: usize) -> bool {
+pub(crate) fn is_homogeneous(regexes: &NameCounts, topics: &SubscribedTopics, members: usize) -> bool {
     match regexes.values().next() {
         None => topics.values().all(|count| count.by_name == members),
         Some(subscribers) => {

@@ -46,7 +46,7 @@ pub struct HeartbeatClient {
 }
 
 /// The group's subscriptions after a member's request.
-pub struct SubscriptionChange {
+pub(crate) struct SubscriptionChange {
     pub is_subscription_changed: bool,
     pub group_epoch: i32,
     /// Whether all members subscribe to the same topics. `None` means that this has not changed.
@@ -55,7 +55,7 @@ pub struct SubscriptionChange {
 
 /// As in Kafka, the response has no message if that is only the code's default text, or if the error is
 /// UNKNOWN_SERVER_ERROR.
-pub fn heartbeat_error(error: &ApiError) -> ConsumerGroupHeartbeatResponse {
+pub(crate) fn heartbeat_error(error: &ApiError) -> ConsumerGroupHeartbeatResponse {
     let message = error
         .telling_message()
         .map(|text| StrBytes::from_string(text.to_owned()));

@@ -52,7 +52,7 @@ impl GroupShard {
 
     /// Removes members. If only members of the classic protocol remain, the group is downgraded to a classic
     /// group, which can fail.
-    pub fn fence_consumer_members(
+    pub(crate) fn fence_consumer_members(
         &mut self,
         context: &OperationContext,
         group_id: &StrBytes,

@@ -40,7 +40,7 @@ pub enum MemberState {
 }
 
 impl MemberState {
-    pub fn from_value(value: i8) -> Self {
+    pub(crate) fn from_value(value: i8) -> Self {
         match value {
             0 => Self::Stable,
             1 => Self::UnrevokedPartitions,
@@ -112,31 +112,31 @@ impl GroupMember for ConsumerMember {
 }
 
 impl ConsumerMember {
-    pub fn uses_classic_protocol(&self) -> bool {
+    pub(crate) fn uses_classic_protocol(&self) -> bool {
         self.classic.is_some()
     }
 
     /// The error for an offset request with a wrong epoch, in the terms of the member's protocol.
-    pub fn stale_epoch_error(&self) -> ErrorCode {
+    pub(crate) fn stale_epoch_error(&self) -> ErrorCode {
         match self.uses_classic_protocol() {
             true => ErrorCode::IllegalGeneration,
             false => ErrorCode::StaleMemberEpoch,
         }
     }
 
-    pub fn regex(&self) -> Option<&StrBytes> {
+    pub(crate) fn regex(&self) -> Option<&StrBytes> {
         let regex = self.subscribed_topic_regex.as_ref();
         regex.filter(|regex| !regex.is_empty())
     }
 
     /// The epoch in which the member got the partition, if it is assigned or pending revocation.
-    pub fn epoch_of(&self, topic_id: Uuid, partition: i32) -> Option<i32> {
+    pub(crate) fn epoch_of(&self, topic_id: Uuid, partition: i32) -> Option<i32> {
         let of = |partitions: &PartitionEpochs| partitions.get(&topic_id)?.get(&partition).copied();
         of(&self.assigned).or_else(|| of(&self.pending_revocation))
     }
 
     /// The assigned partitions, and those that the member has not revoked yet.
-    pub fn held_partitions(&self) -> TopicPartitions {
+    pub(crate) fn held_partitions(&self) -> TopicPartitions {
         let mut held = without_epochs(&self.assigned);
         for (topic_id, partitions) in &*self.pending_revocation {
             held.entry(*topic_id).or_default().extend(partitions.keys());
@@ -145,7 +145,7 @@ impl ConsumerMember {
     }
 
     /// Takes over what a member of the classic protocol said in its JoinGroup.
-    pub fn update_from_classic(
+    pub(crate) fn update_from_classic(
         &mut self,
         classic: &ClassicGroupMember,
         subscription: &ConsumerProtocolSubscription,
@@ -176,7 +176,7 @@ impl ConsumerMember {
         self.member_epoch = member_epoch;
     }
 
-    pub fn update_metadata(&mut self, value: &ConsumerGroupMemberMetadataValue) {
+    pub(crate) fn update_metadata(&mut self, value: &ConsumerGroupMemberMetadataValue) {
         self.instance_id = value.instance_id.as_ref().map(owned);
         self.rack_id = value.rack_id.as_ref().map(owned);
         self.client_id = owned(&value.client_id);
@@ -195,7 +195,7 @@ impl ConsumerMember {
         });
     }
 
-    pub fn update_assignment(&mut self, value: &ConsumerGroupCurrentMemberAssignmentValue) {
+    pub(crate) fn update_assignment(&mut self, value: &ConsumerGroupCurrentMemberAssignmentValue) {
         self.member_epoch = value.member_epoch;
         self.previous_member_epoch = value.previous_member_epoch;
         self.state = MemberState::from_value(value.state);
@@ -207,7 +207,7 @@ impl ConsumerMember {
     }
 
     /// Applies the tombstone of the member's assignment, which precedes that of the member.
-    pub fn forget_assignment(&mut self) {
+    pub(crate) fn forget_assignment(&mut self) {
         self.member_epoch = LEAVE_GROUP_MEMBER_EPOCH;
         self.previous_member_epoch = LEAVE_GROUP_MEMBER_EPOCH;
         self.assigned = Arc::default();
@@ -230,7 +230,7 @@ fn from_record(topics: &[AssignedTopic], member_epoch: i32) -> PartitionEpochs {
     partitions
 }
 
-pub fn to_record(partitions: &PartitionEpochs) -> Vec<AssignedTopic> {
+pub(crate) fn to_record(partitions: &PartitionEpochs) -> Vec<AssignedTopic> {
     let topics = partitions.iter().map(|(topic_id, partitions)| AssignedTopic {
         topic_id: *topic_id,
         partitions: partitions.keys().copied().collect(),
@@ -248,7 +248,7 @@ pub fn with_epoch(partitions: &TopicPartitions, epoch: i32) -> PartitionEpochs {
     topics.collect()
 }
 
-pub fn without_epochs(partitions: &PartitionEpochs) -> TopicPartitions {
+pub(crate) fn without_epochs(partitions: &PartitionEpochs) -> TopicPartitions {
     let topics = partitions.iter();
     topics
         .map(|(topic_id, partitions)| (*topic_id, partitions.keys().copied().collect()))

@@ -37,7 +37,7 @@ use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 /// One request or timer at work on a consumer group. It only reads the group and collects records and timers.
 /// The group changes afterwards, when the runtime replays those records.
-pub struct ConsumerOperation<'a> {
+pub(crate) struct ConsumerOperation<'a> {
     pub group: &'a ConsumerGroup,
     pub config: &'a GroupConfig,
     pub image: &'a MetadataImage,
@@ -122,7 +122,7 @@ impl GroupShard {
     }
 
     /// Begins an operation on an existing group. It gathers records and effects until `finish`.
-    pub fn consumer_operation(
+    pub(crate) fn consumer_operation(
         &mut self,
         group_id: &StrBytes,
         now_ms: i64,
@@ -156,7 +156,7 @@ impl GroupShard {
         })
     }
 
-    pub fn known_consumer_group(&self, group_id: &StrBytes) -> Result<&ConsumerGroup, ApiError> {
+    pub(crate) fn known_consumer_group(&self, group_id: &StrBytes) -> Result<&ConsumerGroup, ApiError> {
         self.known_group(group_id)
     }
 }

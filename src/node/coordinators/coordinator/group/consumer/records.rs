@@ -22,7 +22,7 @@ use kavka_protocol::records::group::{
     ConsumerGroupTargetAssignmentMetadataValue, GroupRecordKey, GroupRecordValue,
 };
 
-pub fn member_metadata(group_id: &StrBytes, member: &ConsumerMember) -> GroupRecord {
+pub(crate) fn member_metadata(group_id: &StrBytes, member: &ConsumerMember) -> GroupRecord {
     let classic = member.classic.as_ref().map(|classic| ClassicMemberMetadata {
         session_timeout_ms: classic.session_timeout_ms,
         supported_protocols: classic
@@ -58,7 +58,7 @@ fn member_metadata_key(group_id: &StrBytes, member_id: &StrBytes) -> ConsumerGro
     }
 }
 
-pub fn group_epoch(group_id: &StrBytes, epoch: i32, metadata_hash: i64) -> GroupRecord {
+pub(crate) fn group_epoch(group_id: &StrBytes, epoch: i32, metadata_hash: i64) -> GroupRecord {
     let key = ConsumerGroupMetadataKey {
         group_id: group_id.clone(),
     };
@@ -70,7 +70,7 @@ pub fn group_epoch(group_id: &StrBytes, epoch: i32, metadata_hash: i64) -> Group
     GroupRecord::new(key, value)
 }
 
-pub fn group_epoch_tombstone(group_id: &StrBytes) -> GroupRecord {
+pub(crate) fn group_epoch_tombstone(group_id: &StrBytes) -> GroupRecord {
     GroupRecord::tombstone(ConsumerGroupMetadataKey {
         group_id: group_id.clone(),
     })
@@ -78,13 +78,13 @@ pub fn group_epoch_tombstone(group_id: &StrBytes) -> GroupRecord {
 
 /// Deletes a record that only Kafka before 4.1 writes. Its key calls it partition metadata. A group notes
 /// only whether it has one, through `GroupChange::SubscriptionMetadata`.
-pub fn subscription_metadata_tombstone(group_id: &StrBytes) -> GroupRecord {
+pub(crate) fn subscription_metadata_tombstone(group_id: &StrBytes) -> GroupRecord {
     GroupRecord::tombstone(ConsumerGroupPartitionMetadataKey {
         group_id: group_id.clone(),
     })
 }
 
-pub fn target_metadata(group_id: &StrBytes, assignment_epoch: i32, timestamp_ms: i64) -> GroupRecord {
+pub(crate) fn target_metadata(group_id: &StrBytes, assignment_epoch: i32, timestamp_ms: i64) -> GroupRecord {
     let key = ConsumerGroupTargetAssignmentMetadataKey {
         group_id: group_id.clone(),
     };
@@ -96,7 +96,7 @@ pub fn target_metadata(group_id: &StrBytes, assignment_epoch: i32, timestamp_ms:
     GroupRecord::new(key, value)
 }
 
-pub fn target_metadata_tombstone(group_id: &StrBytes) -> GroupRecord {
+pub(crate) fn target_metadata_tombstone(group_id: &StrBytes) -> GroupRecord {
     GroupRecord::tombstone(ConsumerGroupTargetAssignmentMetadataKey {
         group_id: group_id.clone(),
     })
@@ -132,7 +132,7 @@ fn current_assignment_key(
     }
 }
 
-pub fn current_assignment(group_id: &StrBytes, member: &ConsumerMember) -> GroupRecord {
+pub(crate) fn current_assignment(group_id: &StrBytes, member: &ConsumerMember) -> GroupRecord {
     let value = ConsumerGroupCurrentMemberAssignmentValue {
         member_epoch: member.member_epoch,
         previous_member_epoch: member.previous_member_epoch,
@@ -151,7 +151,11 @@ fn regex_key(group_id: &StrBytes, regex: &StrBytes) -> ConsumerGroupRegularExpre
     }
 }
 
-pub fn regular_expression(group_id: &StrBytes, regex: &StrBytes, resolved: &ResolvedRegex) -> GroupRecord {
+pub(crate) fn regular_expression(
+    group_id: &StrBytes,
+    regex: &StrBytes,
+    resolved: &ResolvedRegex,
+) -> GroupRecord {
     let value = ConsumerGroupRegularExpressionValue {
         topics: resolved.topics.iter().cloned().collect(),
         version: resolved.version,
@@ -161,12 +165,12 @@ pub fn regular_expression(group_id: &StrBytes, regex: &StrBytes, resolved: &Reso
     GroupRecord::new(regex_key(group_id, regex), value)
 }
 
-pub fn regular_expression_tombstone(group_id: &StrBytes, regex: &StrBytes) -> GroupRecord {
+pub(crate) fn regular_expression_tombstone(group_id: &StrBytes, regex: &StrBytes) -> GroupRecord {
     GroupRecord::tombstone(regex_key(group_id, regex))
 }
 
 /// Kafka requires this order when it replays the tombstones.
-pub fn member_tombstones(group_id: &StrBytes, member_id: &StrBytes) -> [GroupRecord; 3] {
+pub(crate) fn member_tombstones(group_id: &StrBytes, member_id: &StrBytes) -> [GroupRecord; 3] {
     [
         GroupRecord::tombstone(current_assignment_key(group_id, member_id)),
         GroupRecord::tombstone(target_key(group_id, member_id)),
@@ -176,7 +180,10 @@ pub fn member_tombstones(group_id: &StrBytes, member_id: &StrBytes) -> [GroupRec
 
 /// The records that delete the group. `renamed` has the old and the new id of a static member that the same
 /// operation has just replaced. `group` still shows the old id, but the tombstones must name the new one.
-pub fn group_tombstones(group: &ConsumerGroup, renamed: Option<(&StrBytes, &StrBytes)>) -> Vec<GroupRecord> {
+pub(crate) fn group_tombstones(
+    group: &ConsumerGroup,
+    renamed: Option<(&StrBytes, &StrBytes)>,
+) -> Vec<GroupRecord> {
     let group_id = group.group_id();
     let member_ids = || {
         group.members().keys().map(|member_id| match renamed {
@@ -198,7 +205,7 @@ pub fn group_tombstones(group: &ConsumerGroup, renamed: Option<(&StrBytes, &StrB
 }
 
 /// All records of a group that was just upgraded from the classic protocol.
-pub fn whole_group(group: &ConsumerGroup) -> Vec<GroupRecord> {
+pub(crate) fn whole_group(group: &ConsumerGroup) -> Vec<GroupRecord> {
     let group_id = group.group_id();
     let members = || group.members().values();
     // Each member has three records, and the group itself has two.
@@ -217,7 +224,7 @@ pub fn whole_group(group: &ConsumerGroup) -> Vec<GroupRecord> {
 }
 
 /// Translates a record into the change that it makes to `group`, if it makes one.
-pub fn change_of(
+pub(crate) fn change_of(
     group: &ConsumerGroup,
     key: &GroupRecordKey,
     value: Option<&GroupRecordValue>,

@@ -154,7 +154,7 @@ fn resolve(
 
 impl GroupShard {
     /// Writes the topics that each pattern matches, and raises the group epoch if they changed.
-    pub fn resolve_regexes(
+    pub(crate) fn resolve_regexes(
         &mut self,
         context: &OperationContext,
         group_id: &StrBytes,

@@ -37,7 +37,7 @@ fn check_assignor(name: &str, assignors: &[Assignor]) -> Result<(), ApiError> {
 }
 
 /// The checks are in Kafka's order, so that a request with several faults gets the same message.
-pub fn validate_heartbeat(
+pub(crate) fn validate_heartbeat(
     request: &ConsumerGroupHeartbeatRequest,
     needs_member_id: bool,
     config: &GroupConfig,

@@ -16,7 +16,7 @@ use kavka_metadata::MetadataImage;
 use kavka_protocol::{ApiError, StrBytes};
 
 /// Ids of the topics that a member subscribes to and that exist.
-pub fn subscribed_topic_ids(
+pub(crate) fn subscribed_topic_ids(
     member: &ConsumerMember,
     regexes: &BTreeMap<StrBytes, Arc<ResolvedRegex>>,
     image: &MetadataImage,

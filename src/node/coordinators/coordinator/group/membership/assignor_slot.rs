@@ -11,10 +11,10 @@ use std::any::Any;
 use kavka_protocol::{ApiError, ErrorCode};
 
 /// Up to this size, an assignment costs less than repeating its operation.
-pub const INLINE_SIZE_MAX: usize = 1000;
+pub(crate) const INLINE_SIZE_MAX: usize = 1000;
 
 /// An assignor with all that its result depends on.
-pub trait AssignorInput: PartialEq + Send + 'static {
+pub(crate) trait AssignorInput: PartialEq + Send + 'static {
     type Output: Send + 'static;
 
     /// Roughly the number of members and of partitions or tasks that the assignor goes through.
@@ -24,11 +24,11 @@ pub trait AssignorInput: PartialEq + Send + 'static {
 }
 
 /// An input with its output.
-pub type FinishedAssignment = Box<dyn Any + Send>;
-pub type AssignorJob = Box<dyn FnOnce() -> FinishedAssignment + Send>;
+pub(crate) type FinishedAssignment = Box<dyn Any + Send>;
+pub(crate) type AssignorJob = Box<dyn FnOnce() -> FinishedAssignment + Send>;
 
 #[derive(Default)]
-pub enum AssignorSlot {
+pub(crate) enum AssignorSlot {
     /// The operation cannot be repeated, so any input is assigned at once.
     #[default]
     Inline,

@@ -14,13 +14,13 @@ use kavka_telemetry::{info, warn};
 const DEADLINE_RETRY_MS: i32 = 500;
 
 impl<M: GroupMember> Membership<M> {
-    pub fn session_deadline(&self, member_id: &StrBytes, settings: GroupSettings) -> GroupEffect {
+    pub(crate) fn session_deadline(&self, member_id: &StrBytes, settings: GroupSettings) -> GroupEffect {
         let session = MemberDeadline::Session.of(&self.group_id, member_id);
         session.after(settings.session_timeout_ms)
     }
 
     /// Gives a member its time to revoke, or cancels that deadline if it has nothing to revoke.
-    pub fn revocation_deadline(&self, member: &M) -> GroupEffect {
+    pub(crate) fn revocation_deadline(&self, member: &M) -> GroupEffect {
         let timer = MemberDeadline::Revocation(member.member_epoch()).of(&self.group_id, member.member_id());
         match member.revocation_timeout_ms() {
             Some(timeout_ms) => timer.after(timeout_ms),
@@ -28,7 +28,7 @@ impl<M: GroupMember> Membership<M> {
         }
     }
 
-    pub fn deadlines_after_load(&self, settings: GroupSettings) -> Vec<GroupEffect> {
+    pub(crate) fn deadlines_after_load(&self, settings: GroupSettings) -> Vec<GroupEffect> {
         let mut effects = Vec::new();
         for (member_id, member) in &self.members {
             effects.push(self.session_deadline(member_id, settings));
@@ -39,7 +39,7 @@ impl<M: GroupMember> Membership<M> {
 }
 
 /// Cancels all deadlines but the session, which must still expire if the member's removal is undone.
-pub fn cancel_deadlines(group_id: &StrBytes, member_id: &StrBytes) -> [GroupEffect; 3] {
+pub(crate) fn cancel_deadlines(group_id: &StrBytes, member_id: &StrBytes) -> [GroupEffect; 3] {
     [
         // The epoch is no part of a timer's key, so 0 stands for any.
         MemberDeadline::Revocation(0),
@@ -52,7 +52,7 @@ pub fn cancel_deadlines(group_id: &StrBytes, member_id: &StrBytes) -> [GroupEffe
 impl GroupShard {
     /// Removes the member that has missed `deadline` from its group of kind `K`. Returns `None` if there is
     /// no such member, or if the deadline no longer applies to it.
-    pub fn on_deadline_in<K: ReplayedKind + GroupVariant>(
+    pub(crate) fn on_deadline_in<K: ReplayedKind + GroupVariant>(
         &mut self,
         context: &OperationContext,
         group_id: &StrBytes,

@@ -26,7 +26,7 @@ impl TopicHashes {
     }
 
     /// Hashes those of the topics that exist. Returns 0 if none does.
-    pub fn group_hash<V>(&mut self, topics: &BTreeMap<StrBytes, V>, image: &MetadataImage) -> i64 {
+    pub(crate) fn group_hash<V>(&mut self, topics: &BTreeMap<StrBytes, V>, image: &MetadataImage) -> i64 {
         let mut bytes = Vec::with_capacity(topics.len() * 8);
         // Topic names are ASCII, so this order is the same as Java's.
         for topic in topics.keys().filter_map(|name| image.topics.by_name(name)) {

@@ -13,8 +13,8 @@
 //! | `assignor_slot` | runs an assignor, or has a large input assigned on another thread |
 //! | `deadlines` | removes members that miss a deadline |
 
-pub mod assignor_slot;
-pub mod deadlines;
+pub(crate) mod assignor_slot;
+pub(crate) mod deadlines;
 pub mod metadata_hash;
 mod senders;
 
@@ -26,10 +26,10 @@ use std::sync::Arc;
 use super::owned;
 use kavka_protocol::StrBytes;
 
-pub const JOIN_GROUP_MEMBER_EPOCH: i32 = 0;
-pub const LEAVE_GROUP_MEMBER_EPOCH: i32 = -1;
+pub(crate) const JOIN_GROUP_MEMBER_EPOCH: i32 = 0;
+pub(crate) const LEAVE_GROUP_MEMBER_EPOCH: i32 = -1;
 /// A static member sends this epoch when it leaves but intends to return.
-pub const LEAVE_GROUP_STATIC_MEMBER_EPOCH: i32 = -2;
+pub(crate) const LEAVE_GROUP_STATIC_MEMBER_EPOCH: i32 = -2;
 
 /// As in Kafka this is nearly forever: a change of the topics causes a refresh, not the clock.
 const METADATA_REFRESH_INTERVAL_MS: i64 = i32::MAX as i64;
@@ -120,19 +120,19 @@ impl<M: GroupMember> Membership<M> {
         &self.group_id
     }
 
-    pub fn group_epoch(&self) -> i32 {
+    pub(crate) fn group_epoch(&self) -> i32 {
         self.group_epoch
     }
 
-    pub fn metadata_hash(&self) -> i64 {
+    pub(crate) fn metadata_hash(&self) -> i64 {
         self.metadata_hash
     }
 
-    pub fn assignment_epoch(&self) -> i32 {
+    pub(crate) fn assignment_epoch(&self) -> i32 {
         self.assignment_epoch
     }
 
-    pub fn assignment_timestamp_ms(&self) -> i64 {
+    pub(crate) fn assignment_timestamp_ms(&self) -> i64 {
         self.assignment_timestamp_ms
     }
 
@@ -144,12 +144,12 @@ impl<M: GroupMember> Membership<M> {
         self.members.get(member_id)
     }
 
-    pub fn static_member(&self, instance_id: &StrBytes) -> Option<&Arc<M>> {
+    pub(crate) fn static_member(&self, instance_id: &StrBytes) -> Option<&Arc<M>> {
         self.members.get(self.static_members.get(instance_id)?)
     }
 
     /// A copy of the member, or a new member if the id is unknown.
-    pub fn member_or_new(&self, member_id: &StrBytes) -> M {
+    pub(crate) fn member_or_new(&self, member_id: &StrBytes) -> M {
         match self.members.get(member_id) {
             Some(member) => (**member).clone(),
             None => M::new(owned(member_id)),
@@ -164,14 +164,14 @@ impl<M: GroupMember> Membership<M> {
         self.members.is_empty()
     }
 
-    pub fn set_epoch_time(&self, time_ms: i64) {
+    pub(crate) fn set_epoch_time(&self, time_ms: i64) {
         self.epoch_time_ms.set(time_ms);
     }
 
     /// The later of a commit and, if the group is empty, the time at which it became so. No record has a
     /// field for that time. But the last member's removal raises the group epoch, and compaction keeps that
     /// record with its timestamp, so every coordinator finds the time again.
-    pub fn idle_since_ms(&self, commit_timestamp_ms: i64) -> i64 {
+    pub(crate) fn idle_since_ms(&self, commit_timestamp_ms: i64) -> i64 {
         match self.is_empty() {
             true => commit_timestamp_ms.max(self.epoch_time_ms.get()),
             false => commit_timestamp_ms,
@@ -198,7 +198,7 @@ impl<M: GroupMember> Membership<M> {
         }
     }
 
-    pub fn targets(&self) -> &BTreeMap<StrBytes, Arc<M::Target>> {
+    pub(crate) fn targets(&self) -> &BTreeMap<StrBytes, Arc<M::Target>> {
         &self.targets
     }
 
@@ -207,7 +207,7 @@ impl<M: GroupMember> Membership<M> {
     }
 
     /// A static member inherits the target of the previous member of its instance.
-    pub fn target_of(&self, member: &M) -> Arc<M::Target> {
+    pub(crate) fn target_of(&self, member: &M) -> Arc<M::Target> {
         match member.instance_id() {
             None => self.target(member.member_id()),
             Some(instance_id) => match self.static_members.get(instance_id) {
@@ -219,7 +219,7 @@ impl<M: GroupMember> Membership<M> {
 
     /// The members as they will be once `updated` is written, each with its present target. A static member
     /// takes the place and the target of the previous member of its instance.
-    pub fn members_with<'a>(
+    pub(crate) fn members_with<'a>(
         &'a self,
         updated: &'a M,
     ) -> impl Iterator<Item = (&'a M, Option<&'a Arc<M::Target>>)> {
@@ -235,7 +235,7 @@ impl<M: GroupMember> Membership<M> {
     }
 
     /// True if the target is older than `group_epoch`, and the assignment interval has passed (KIP-1263).
-    pub fn is_assignment_due(&self, group_epoch: i32, interval_ms: i64, now_ms: i64) -> bool {
+    pub(crate) fn is_assignment_due(&self, group_epoch: i32, interval_ms: i64, now_ms: i64) -> bool {
         let last_ms = self.assignment_timestamp_ms;
         // If the clock was set back, `now_ms` lies before this range, so the assignment is not delayed.
         let interval = last_ms..last_ms.saturating_add(interval_ms);
@@ -245,13 +245,13 @@ impl<M: GroupMember> Membership<M> {
 
     /// True if the subscribed topics must be hashed again: a refresh is due, or the last hash was for a group
     /// epoch that was never written.
-    pub fn has_metadata_expired(&self, now_ms: i64) -> bool {
+    pub(crate) fn has_metadata_expired(&self, now_ms: i64) -> bool {
         let refresh = self.refresh.get();
         now_ms >= refresh.deadline_ms || self.group_epoch < refresh.group_epoch
     }
 
     /// Notes that the topics were hashed for `group_epoch`. The note lapses if that epoch is never written.
-    pub fn set_refreshed(&self, now_ms: i64, group_epoch: i32) {
+    pub(crate) fn set_refreshed(&self, now_ms: i64, group_epoch: i32) {
         let deadline_ms = now_ms + METADATA_REFRESH_INTERVAL_MS;
         self.refresh.set(MetadataRefresh {
             deadline_ms,
@@ -260,12 +260,12 @@ impl<M: GroupMember> Membership<M> {
     }
 
     /// Makes the next heartbeat check whether the subscribed topics have changed.
-    pub fn request_metadata_refresh(&self) {
+    pub(crate) fn request_metadata_refresh(&self) {
         self.refresh.set(MetadataRefresh::default());
     }
 
     /// Requests a refresh if one of the group's `topics` is among the `changed` ones.
-    pub fn refresh_if_subscribed<V>(&self, topics: &BTreeMap<StrBytes, V>, changed: &HashSet<&str>) {
+    pub(crate) fn refresh_if_subscribed<V>(&self, topics: &BTreeMap<StrBytes, V>, changed: &HashSet<&str>) {
         // Both arms ask the same. Each walks the smaller collection.
         let is_concerned = match changed.len() < topics.len() {
             true => changed.iter().any(|name| topics.contains_key(name.as_bytes())),
@@ -311,7 +311,7 @@ impl<M: GroupMember> Membership<M> {
 }
 
 /// Exchanges `value` with the entry of `key`. `None` stands for no entry.
-pub fn swap_entry<V>(map: &mut BTreeMap<StrBytes, V>, key: &StrBytes, value: &mut Option<V>) {
+pub(crate) fn swap_entry<V>(map: &mut BTreeMap<StrBytes, V>, key: &StrBytes, value: &mut Option<V>) {
     *value = match value.take() {
         Some(value) => map.insert(key.clone(), value),
         None => map.remove(key),

@@ -10,7 +10,7 @@ use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 const NO_MEMBER_EPOCH: i32 = -1;
 
 impl<M: GroupMember> Membership<M> {
-    pub fn known_member(&self, member_id: &StrBytes) -> Result<&Arc<M>, ApiError> {
+    pub(crate) fn known_member(&self, member_id: &StrBytes) -> Result<&Arc<M>, ApiError> {
         self.members.get(member_id).ok_or_else(|| {
             let message = format!("Member {member_id} is not a member of group {}.", self.group_id);
             ApiError::new(ErrorCode::UnknownMemberId, message)
@@ -37,7 +37,7 @@ impl<M: GroupMember> Membership<M> {
     }
 
     /// Returns `None` for a sender that may commit without being a member.
-    pub fn committing_member(&self, committer: Committer) -> Result<Option<&Arc<M>>, ErrorCode> {
+    pub(crate) fn committing_member(&self, committer: Committer) -> Result<Option<&Arc<M>>, ErrorCode> {
         let sender = committer.sender;
         // A negative epoch comes from an admin client, or from a consumer that assigns its partitions itself.
         // These may commit while the group has no members.
@@ -54,7 +54,7 @@ impl<M: GroupMember> Membership<M> {
     }
 
     /// Returns `None` for an admin client.
-    pub fn fetching_member(
+    pub(crate) fn fetching_member(
         &self,
         member_id: Option<&StrBytes>,
         epoch: i32,

@@ -29,7 +29,7 @@ use kavka_telemetry::info;
 impl GroupShard {
     /// The response is an effect for `join.token`, and a successful one waits for the commit. A new member's
     /// id is a random uuid in Kafka's base64.
-    pub fn join_consumer_group(
+    pub(crate) fn join_consumer_group(
         &mut self,
         context: &OperationContext,
         join: ParkedJoin,
@@ -94,7 +94,7 @@ impl GroupShard {
         Ok(once_committed(outcome, effects))
     }
 
-    pub fn sync_consumer_group(
+    pub(crate) fn sync_consumer_group(
         &self,
         request: &SyncGroupRequest,
         sender: MemberClaim,
@@ -136,7 +136,7 @@ impl GroupShard {
     }
 
     /// Removes members of either protocol, because an administrator sends LeaveGroup for both.
-    pub fn leave_consumer_group(
+    pub(crate) fn leave_consumer_group(
         &mut self,
         context: &OperationContext,
         group_id: &StrBytes,
@@ -210,7 +210,7 @@ impl ConsumerOperation<'_> {
     }
 }
 
-pub fn classic_heartbeat(
+pub(crate) fn classic_heartbeat(
     mut consumer: ConsumerOperation,
     sender: MemberClaim,
 ) -> Result<GroupOutcome<ErrorCode>, ApiError> {

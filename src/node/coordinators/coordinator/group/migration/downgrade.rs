@@ -22,7 +22,7 @@ use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_telemetry::info;
 
 /// True if the group should be downgraded when the members in `leaving` are removed.
-pub fn may_downgrade_without(
+pub(crate) fn may_downgrade_without(
     group: &ConsumerGroup,
     leaving: &[Arc<ConsumerMember>],
     config: &GroupConfig,
@@ -33,7 +33,7 @@ pub fn may_downgrade_without(
 
 /// True if the group should be downgraded when the static member `replaced` returns with the classic
 /// protocol. That requires `replaced` to be the last member of the consumer protocol.
-pub fn may_downgrade_with_replaced(
+pub(crate) fn may_downgrade_with_replaced(
     group: &ConsumerGroup,
     replaced: &Arc<ConsumerMember>,
     config: &GroupConfig,

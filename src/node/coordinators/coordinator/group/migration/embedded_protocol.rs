@@ -13,7 +13,7 @@ use kavka_protocol::records::consumer_protocol::{ConsumerProtocolAssignment, Con
 use kavka_protocol::{Encodable, StrBytes};
 
 /// Topics that do not exist any more are left out.
-pub fn serialize_assignment(
+pub(crate) fn serialize_assignment(
     partitions: &TopicPartitions,
     version: i16,
     image: &MetadataImage,
@@ -47,7 +47,7 @@ pub fn assigned_partitions(
 }
 
 /// The partitions that a member reports as its own.
-pub fn owned_partitions(
+pub(crate) fn owned_partitions(
     subscription: &ConsumerProtocolSubscription,
     image: &MetadataImage,
 ) -> TopicPartitions {

@@ -4,7 +4,7 @@
 //! are served by `classic_members`. When the last member of the consumer protocol is gone, a `downgrade`
 //! follows.
 
-pub mod classic_members;
+pub(crate) mod classic_members;
 pub mod downgrade;
 pub mod embedded_protocol;
 pub mod upgrade;

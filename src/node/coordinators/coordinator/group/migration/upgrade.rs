@@ -40,7 +40,7 @@ fn cannot_upgrade(group: &ClassicGroup, why: &str) -> ApiError {
     ApiError::new(ErrorCode::GroupIdNotFound, message)
 }
 
-pub fn validate_upgrade(group: &ClassicGroup, config: &GroupConfig) -> Result<(), ApiError> {
+pub(crate) fn validate_upgrade(group: &ClassicGroup, config: &GroupConfig) -> Result<(), ApiError> {
     if group.is_in(Empty) {
         return Ok(());
     }

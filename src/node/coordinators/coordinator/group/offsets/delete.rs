@@ -47,7 +47,7 @@ impl GroupShard {
 
     /// As in Kafka, tombstones that cannot be written are not tried again. The next topic of that name then
     /// inherits only the offsets that were stored without a topic id.
-    pub fn on_topics_deleted(&self, topics: &[DeletedTopic]) -> GroupOutcome<()> {
+    pub(crate) fn on_topics_deleted(&self, topics: &[DeletedTopic]) -> GroupOutcome<()> {
         GroupOutcome::splittable(self.offsets.tombstones_of_topics(topics))
     }
 }

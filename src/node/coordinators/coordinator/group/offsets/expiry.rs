@@ -32,7 +32,7 @@ const PROVISIONAL_START_MS: i64 = 3_600_000;
 type PartitionId = (Uuid, i32);
 
 #[derive(Debug, Default)]
-pub struct ExpiryRound {
+pub(crate) struct ExpiryRound {
     /// Where the next slice begins, or `None` between rounds.
     next: Option<OffsetKey>,
     /// How many tombstones the round has made so far.
@@ -46,7 +46,7 @@ pub struct ExpiryRound {
 impl GroupShard {
     /// The outcome is `splittable`, so its tombstones may be written in several batches. Its `pending` is
     /// called with the result of that write.
-    pub fn expire_next_slice(&mut self, now_ms: i64) -> GroupOutcome<()> {
+    pub(crate) fn expire_next_slice(&mut self, now_ms: i64) -> GroupOutcome<()> {
         let from = self.expiry.next.take();
         let mut wanted = std::mem::take(&mut self.expiry.wanted);
         let (records, next) = self.expired_from(from, now_ms, &mut wanted);
@@ -74,7 +74,7 @@ impl GroupShard {
         outcome
     }
 
-    pub fn take_wanted_log_starts(&mut self) -> Vec<(PartitionId, TopicPartition)> {
+    pub(crate) fn take_wanted_log_starts(&mut self) -> Vec<(PartitionId, TopicPartition)> {
         let named = std::mem::take(&mut self.expiry.wanted)
             .into_iter()
             .filter_map(|(id, index)| {
@@ -88,7 +88,7 @@ impl GroupShard {
 
     /// Returns tombstones for the expired offsets of one slice and for each unused group that has no offset
     /// left, and the beginning of the next slice.
-    pub fn expired_from(
+    pub(crate) fn expired_from(
         &self,
         from: Option<OffsetKey>,
         now_ms: i64,

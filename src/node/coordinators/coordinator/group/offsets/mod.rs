@@ -19,7 +19,7 @@ use std::ops::Bound;
 
 use uuid::Uuid;
 
-pub use self::expiry::ExpiryRound;
+pub(crate) use self::expiry::ExpiryRound;
 pub use self::new_partitions::OwedStarts;
 use super::records::GroupRecord;
 use kavka_collections::stable_sort::CollectByInsert;
@@ -77,7 +77,7 @@ impl OffsetKey {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct OffsetAndMetadata {
+pub(crate) struct OffsetAndMetadata {
     /// The offset of the commit's own record. The later record wins, whichever transaction ends first.
     pub record_offset: i64,
     pub committed_offset: i64,
@@ -113,13 +113,13 @@ impl OffsetAndMetadata {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DeletedTopic {
+pub(crate) struct DeletedTopic {
     pub id: Uuid,
     pub name: StrBytes,
 }
 
 #[derive(Debug, Default)]
-pub struct OffsetStore {
+pub(crate) struct OffsetStore {
     committed: TimelineMap<OffsetKey, OffsetAndMetadata>,
     /// Each topic and group that `committed` has an offset for.
     groups_by_topic: TimelineMap<(StrBytes, StrBytes), ()>,

@@ -59,7 +59,11 @@ fn surely_subscribes(group: &Group, topic: &StrBytes) -> bool {
 
 impl GroupShard {
     /// Owes the starts of the partitions that the shard's image has, and `before` lacks.
-    pub fn note_grown_topics(&mut self, before: &MetadataImage, changes: &TopicChanges) -> Vec<GroupEffect> {
+    pub(crate) fn note_grown_topics(
+        &mut self,
+        before: &MetadataImage,
+        changes: &TopicChanges,
+    ) -> Vec<GroupEffect> {
         let image = self.image.clone();
         for topic in changes.topics.keys().filter_map(|id| image.topics.by_id(*id)) {
             let count_before = before.topics.by_id(topic.id).map(|it| count_of(it));
@@ -88,7 +92,7 @@ impl GroupShard {
     }
 
     /// Owes the starts that the previous coordinator has not written.
-    pub fn find_owed_starts(&mut self) -> Vec<GroupEffect> {
+    pub(crate) fn find_owed_starts(&mut self) -> Vec<GroupEffect> {
         let (image, mut behind) = (self.image.clone(), Vec::new());
         for (group_id, group) in &self.groups {
             let mut counts = BTreeMap::new();
@@ -171,7 +175,7 @@ impl GroupShard {
         Some(owed.map_or(count_of(topic), |owed| owed.start))
     }
 
-    pub fn write_owed_starts(&self, now_ms: i64) -> GroupOutcome<()> {
+    pub(crate) fn write_owed_starts(&self, now_ms: i64) -> GroupOutcome<()> {
         if self.owed_starts.is_empty() {
             return GroupOutcome::of(());
         }

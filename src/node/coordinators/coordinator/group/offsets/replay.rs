@@ -159,7 +159,7 @@ fn parse_value(record_offset: i64, value: &[u8]) -> Option<OffsetAndMetadata> {
 impl GroupShard {
     /// Applies the record at `offset` of the log. Returns false, and does nothing, if the fast reader cannot
     /// read it.
-    pub fn replay_raw_offset(
+    pub(crate) fn replay_raw_offset(
         &mut self,
         offset: i64,
         producer_id: i64,
@@ -175,7 +175,7 @@ impl GroupShard {
     }
 
     /// Applies the offset commit at `offset` of the log, or a tombstone if there is no `value`.
-    pub fn replay_offset(
+    pub(crate) fn replay_offset(
         &mut self,
         offset: i64,
         producer_id: i64,

@@ -41,7 +41,11 @@ impl GroupShard {
     }
 
     /// `knows_group_id_not_found` is true from version 6. Before that, an unknown group is only called Dead.
-    pub fn describe_group(&self, group_id: &StrBytes, knows_group_id_not_found: bool) -> DescribedGroup {
+    pub(crate) fn describe_group(
+        &self,
+        group_id: &StrBytes,
+        knows_group_id_not_found: bool,
+    ) -> DescribedGroup {
         let described = DescribedGroup::default().with_group_id(GroupId(group_id.clone()));
         let error = match self.known_group::<ClassicGroup>(group_id) {
             Ok(group) => return describe_classic(group, described),

@@ -115,7 +115,7 @@ impl GroupShard {
 }
 
 /// The error for a request that names a group of another kind than `K`.
-pub fn wrong_kind<K: GroupVariant>(group_id: &StrBytes) -> ApiError {
+pub(crate) fn wrong_kind<K: GroupVariant>(group_id: &StrBytes) -> ApiError {
     let message = format!("Group {group_id} is not a {} group.", K::NAME);
     ApiError::new(ErrorCode::GroupIdNotFound, message)
 }
@@ -138,13 +138,13 @@ impl<'a> MemberClaim<'a> {
         }
     }
 
-    pub fn is_anonymous(self) -> bool {
+    pub(crate) fn is_anonymous(self) -> bool {
         self.member_id.is_empty() && self.instance_id.is_none()
     }
 }
 
 /// Undoes what a record did to a group, in case the record cannot be written.
-pub enum GroupUndo {
+pub(crate) enum GroupUndo {
     /// Puts back the group that had this id before, if there was one.
     Replace(Option<Group>),
     /// Undoes one record within the group.
@@ -157,7 +157,7 @@ impl GroupShard {
         self.groups.get(group_id).and_then(K::of)
     }
 
-    pub fn known_group<K: GroupVariant>(&self, group_id: &StrBytes) -> Result<&K, ApiError> {
+    pub(crate) fn known_group<K: GroupVariant>(&self, group_id: &StrBytes) -> Result<&K, ApiError> {
         let Some(group) = self.groups.get(group_id) else {
             let message = format!("Group {group_id} not found.");
             return Err(ApiError::new(ErrorCode::GroupIdNotFound, message));
@@ -166,7 +166,7 @@ impl GroupShard {
     }
 
     /// Adds, replaces or (with `None`) removes a group on behalf of the record at `offset`.
-    pub fn set_group(&mut self, offset: i64, group_id: &StrBytes, group: Option<Group>) {
+    pub(crate) fn set_group(&mut self, offset: i64, group_id: &StrBytes, group: Option<Group>) {
         if group.is_none() {
             self.rebalances.forget(group_id);
         }
@@ -175,7 +175,7 @@ impl GroupShard {
             .push(offset, (group_id.clone(), GroupUndo::Replace(previous)));
     }
 
-    pub fn create_classic_group(&mut self, offset: i64, now_ms: i64, group_id: &StrBytes) {
+    pub(crate) fn create_classic_group(&mut self, offset: i64, now_ms: i64, group_id: &StrBytes) {
         let group = ClassicGroup::new(group_id.clone(), now_ms);
         self.set_group(offset, group_id, Some(group.into()));
     }

@@ -89,7 +89,7 @@ impl GroupShard {
     }
 
     /// Returns the shared copy of a topic name.
-    pub fn intern(&mut self, topic: &str) -> StrBytes {
+    pub(crate) fn intern(&mut self, topic: &str) -> StrBytes {
         if let Some(known) = self.topics.get(topic.as_bytes()) {
             return known.clone();
         }

@@ -93,7 +93,7 @@ fn is_within(span_ms: i64, time_ms: i64, now_ms: i64) -> bool {
 }
 
 #[derive(Debug, Default)]
-pub struct RecentRebalances {
+pub(crate) struct RecentRebalances {
     /// The time of the present operation. It is `None` during the load, whose rebalances are long past.
     pub(super) now_ms: Option<i64>,
     /// When the histories without a rebalance in the window were last removed.

@@ -17,10 +17,10 @@ use crate::group::membership::assignor_slot::AssignorInput;
 use kavka_collections::stable_sort::StableSort;
 use kavka_protocol::StrBytes;
 
-pub const ASSIGNOR_NAME: &str = "simple";
+pub(crate) const ASSIGNOR_NAME: &str = "simple";
 
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct ShareGroupSpec {
+pub(crate) struct ShareGroupSpec {
     pub members: BTreeMap<StrBytes, MemberSpec>,
     /// The partitions of subscribed topics whose state the share coordinator has initialized.
     pub assignable: TopicPartitions,

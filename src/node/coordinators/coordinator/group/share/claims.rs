@@ -14,10 +14,10 @@ use kavka_protocol::StrBytes;
 
 /// Has an entry for each group whose claim is held. Its channel closes when the claim is dropped.
 #[derive(Default, Clone)]
-pub struct StateClaims(Arc<Mutex<HashMap<StrBytes, watch::Receiver<()>>>>);
+pub(crate) struct StateClaims(Arc<Mutex<HashMap<StrBytes, watch::Receiver<()>>>>);
 
 /// Dropping it lets the next change begin.
-pub struct StateClaim {
+pub(crate) struct StateClaim {
     claims: StateClaims,
     group_id: StrBytes,
     _held: watch::Sender<()>,

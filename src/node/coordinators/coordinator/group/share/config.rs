@@ -10,11 +10,11 @@ use kavka_metadata::MetadataImage;
 pub struct ShareGroupConfig {
     pub max_size: usize,
     pub session_timeout: BoundedSetting,
-    pub heartbeat_interval: BoundedSetting,
-    pub assignment_interval: DynamicSetting,
+    pub(crate) heartbeat_interval: BoundedSetting,
+    pub(crate) assignment_interval: DynamicSetting,
     /// An operation on the group's state at the share coordinator is given up after this time. If it was the
     /// initialization of partitions, a later heartbeat repeats it.
-    pub state_timeout: Duration,
+    pub(crate) state_timeout: Duration,
 }
 
 impl ShareGroupConfig {

@@ -17,7 +17,7 @@ pub fn request(member_id: &str, member_epoch: i32) -> ShareGroupHeartbeatRequest
         .with_member_epoch(member_epoch)
 }
 
-pub fn subscribing(member_id: &str, member_epoch: i32, topics: &[&str]) -> ShareGroupHeartbeatRequest {
+pub(crate) fn subscribing(member_id: &str, member_epoch: i32, topics: &[&str]) -> ShareGroupHeartbeatRequest {
     request(member_id, member_epoch).with_subscribed_topic_names(Some(names(topics)))
 }
 

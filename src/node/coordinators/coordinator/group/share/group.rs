@@ -30,7 +30,7 @@ const COUNT_OUT: bool = false;
 pub struct ShareMember {
     pub member_id: StrBytes,
     pub member_epoch: i32,
-    pub previous_member_epoch: i32,
+    pub(crate) previous_member_epoch: i32,
     pub rack_id: Option<StrBytes>,
     pub client_id: StrBytes,
     pub client_host: StrBytes,
@@ -89,22 +89,22 @@ impl Deref for ShareGroup {
 }
 
 impl ShareGroup {
-    pub fn state_partitions(&self) -> &StatePartitions {
+    pub(crate) fn state_partitions(&self) -> &StatePartitions {
         &self.state_partitions
     }
 
-    pub fn subscribed_topics(&self) -> &NameCounts {
+    pub(crate) fn subscribed_topics(&self) -> &NameCounts {
         &self.subscribed_topics
     }
 
     /// True if a partition of these topics has no state yet.
-    pub fn lacks_state(&self, topics: &NameCounts, image: &MetadataImage) -> bool {
+    pub(crate) fn lacks_state(&self, topics: &NameCounts, image: &MetadataImage) -> bool {
         let mut topics = topics.keys().filter_map(|name| image.topics.by_name(name));
         topics.any(|topic| self.state_partitions.initialized_count(topic.id) < topic.partitions.len())
     }
 
     /// True if a partition of these topics has state but is in nobody's target.
-    pub fn has_unassigned_partitions(&self, topics: &NameCounts, image: &MetadataImage) -> bool {
+    pub(crate) fn has_unassigned_partitions(&self, topics: &NameCounts, image: &MetadataImage) -> bool {
         let assigned = |topic_id| self.target_counts.get(&topic_id).map_or(0, BTreeMap::len);
         let mut topic_ids = topics.keys().filter_map(|name| image.topics.id_of(name));
         topic_ids.any(|topic_id| assigned(topic_id) < self.state_partitions.initialized_count(topic_id))

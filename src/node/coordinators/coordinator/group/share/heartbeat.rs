@@ -49,8 +49,8 @@ pub struct Heartbeat {
 pub struct HeartbeatResult {
     pub response: ShareGroupHeartbeatResponse,
     /// True if the state of a subscribed partition has to be initialized.
-    pub lacks_state: bool,
-    pub has_new_epoch: bool,
+    pub(crate) lacks_state: bool,
+    pub(crate) has_new_epoch: bool,
 }
 
 fn check_member_epoch(member: &ShareMember, epoch: i32) -> Result<(), ApiError> {

@@ -36,7 +36,7 @@ mod state_steps;
 
 pub use config::ShareGroupConfig;
 pub use group::ShareGroup;
-pub use service::ShareGroupWork;
+pub(crate) use service::ShareGroupWork;
 
 #[cfg(test)]
 mod fixture_test;

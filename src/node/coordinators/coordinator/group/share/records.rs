@@ -34,7 +34,7 @@ macro_rules! key {
     };
 }
 
-pub fn group_epoch(group_id: &StrBytes, epoch: i32, metadata_hash: i64) -> GroupRecord {
+pub(crate) fn group_epoch(group_id: &StrBytes, epoch: i32, metadata_hash: i64) -> GroupRecord {
     let value = ShareGroupMetadataValue {
         epoch,
         metadata_hash,
@@ -43,7 +43,7 @@ pub fn group_epoch(group_id: &StrBytes, epoch: i32, metadata_hash: i64) -> Group
     GroupRecord::new(key!(ShareGroupMetadataKey, group_id), value)
 }
 
-pub fn member_metadata(group_id: &StrBytes, member: &ShareMember) -> GroupRecord {
+pub(crate) fn member_metadata(group_id: &StrBytes, member: &ShareMember) -> GroupRecord {
     let member_id = &member.member_id;
     let value = ShareGroupMemberMetadataValue {
         rack_id: member.rack_id.clone(),
@@ -55,7 +55,7 @@ pub fn member_metadata(group_id: &StrBytes, member: &ShareMember) -> GroupRecord
     GroupRecord::new(key!(ShareGroupMemberMetadataKey, group_id, member_id), value)
 }
 
-pub fn current_assignment(group_id: &StrBytes, member: &ShareMember) -> GroupRecord {
+pub(crate) fn current_assignment(group_id: &StrBytes, member: &ShareMember) -> GroupRecord {
     let member_id = &member.member_id;
     let topics = member
         .assigned
@@ -93,7 +93,11 @@ pub fn target(group_id: &StrBytes, member_id: &StrBytes, target: &TopicPartition
     )
 }
 
-pub fn target_metadata(group_id: &StrBytes, assignment_epoch: i32, assignment_timestamp: i64) -> GroupRecord {
+pub(crate) fn target_metadata(
+    group_id: &StrBytes,
+    assignment_epoch: i32,
+    assignment_timestamp: i64,
+) -> GroupRecord {
     let value = ShareGroupTargetAssignmentMetadataValue {
         assignment_epoch,
         assignment_timestamp,
@@ -102,7 +106,7 @@ pub fn target_metadata(group_id: &StrBytes, assignment_epoch: i32, assignment_ti
     GroupRecord::new(key!(ShareGroupTargetAssignmentMetadataKey, group_id), value)
 }
 
-pub fn state_partitions(group_id: &StrBytes, state: &StatePartitions) -> GroupRecord {
+pub(crate) fn state_partitions(group_id: &StrBytes, state: &StatePartitions) -> GroupRecord {
     let deleting = state.deleting.iter().map(|(topic_id, name)| TopicInfo {
         topic_id: *topic_id,
         topic_name: name.clone(),
@@ -128,7 +132,7 @@ fn infos_of(topics: &StateTopics) -> Vec<TopicPartitionsInfo> {
 }
 
 /// Apache Kafka loads these only in this order.
-pub fn member_tombstones(group_id: &StrBytes, member_id: &StrBytes) -> [GroupRecord; 3] {
+pub(crate) fn member_tombstones(group_id: &StrBytes, member_id: &StrBytes) -> [GroupRecord; 3] {
     [
         GroupRecord::tombstone(key!(ShareGroupCurrentMemberAssignmentKey, group_id, member_id)),
         GroupRecord::tombstone(key!(ShareGroupTargetAssignmentMemberKey, group_id, member_id)),
@@ -137,7 +141,7 @@ pub fn member_tombstones(group_id: &StrBytes, member_id: &StrBytes) -> [GroupRec
 }
 
 /// The group must be empty.
-pub fn group_tombstones(group: &ShareGroup) -> Vec<GroupRecord> {
+pub(crate) fn group_tombstones(group: &ShareGroup) -> Vec<GroupRecord> {
     let group_id = group.group_id();
     vec![
         GroupRecord::tombstone(key!(ShareGroupTargetAssignmentMetadataKey, group_id)),
@@ -147,7 +151,7 @@ pub fn group_tombstones(group: &ShareGroup) -> Vec<GroupRecord> {
 }
 
 /// Translates a record into the change that it makes to `group`, if it makes one. A tombstone has no `value`.
-pub fn change_of(
+pub(crate) fn change_of(
     group: &ShareGroup,
     key: &GroupRecordKey,
     value: Option<&GroupRecordValue>,

@@ -22,7 +22,7 @@ const STATE_WAIT: Duration = Duration::from_millis(500);
 
 /// What the service keeps for share groups, outside of the shards.
 #[derive(Default)]
-pub struct ShareGroupWork {
+pub(crate) struct ShareGroupWork {
     /// Only one change of a group's state runs at a time, and it holds the group's claim until it ends.
     pub(super) claims: StateClaims,
     pub(in crate::group) rebalances: AtomicU64,

@@ -23,10 +23,10 @@ pub type StateTopics = BTreeMap<Uuid, StateTopic>;
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct StatePartitions {
-    pub initializing: StateTopics,
+    pub(crate) initializing: StateTopics,
     pub initialized: StateTopics,
     /// The names of topics that lose the state of all their partitions.
-    pub deleting: BTreeMap<Uuid, StrBytes>,
+    pub(crate) deleting: BTreeMap<Uuid, StrBytes>,
 }
 
 fn add(topics: &mut StateTopics, topic_id: Uuid, name: &StrBytes, partition: i32) {
@@ -48,20 +48,20 @@ impl StatePartitions {
         topics
     }
 
-    pub fn initialized_count(&self, topic_id: Uuid) -> usize {
+    pub(crate) fn initialized_count(&self, topic_id: Uuid) -> usize {
         self.initialized
             .get(&topic_id)
             .map_or(0, |topic| topic.partitions.len())
     }
 
     /// An initialization replaces whatever state an unfinished deletion has left.
-    pub fn begin_initializing(&mut self, topic_id: Uuid, name: &StrBytes, partition: i32) {
+    pub(crate) fn begin_initializing(&mut self, topic_id: Uuid, name: &StrBytes, partition: i32) {
         self.deleting.remove(&topic_id);
         add(&mut self.initializing, topic_id, name, partition);
     }
 
     /// Does nothing unless the partition is still initializing.
-    pub fn end_initializing(&mut self, topic_id: Uuid, partition: i32) {
+    pub(crate) fn end_initializing(&mut self, topic_id: Uuid, partition: i32) {
         let Some(topic) = self.initializing.get_mut(&topic_id) else {
             return;
         };
@@ -73,7 +73,7 @@ impl StatePartitions {
         }
     }
 
-    pub fn begin_deleting(&mut self, topic_id: Uuid, name: StrBytes) {
+    pub(crate) fn begin_deleting(&mut self, topic_id: Uuid, name: StrBytes) {
         self.forget(topic_id);
         self.deleting.insert(topic_id, name);
     }

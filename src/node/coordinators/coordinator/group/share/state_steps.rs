@@ -24,17 +24,17 @@ use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 const FIRST_GROUP_EPOCH: i32 = 1;
 
 /// A topic id and a partition.
-pub type PartitionId = (Uuid, i32);
+pub(crate) type PartitionId = (Uuid, i32);
 
 /// The partitions to initialize, each with its start offset.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Initialization {
+pub(crate) struct Initialization {
     pub state_epoch: i32,
     pub start_offsets: BTreeMap<PartitionId, i64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Deletion {
+pub(crate) struct Deletion {
     /// The name and the number of partitions of each topic that loses its state.
     pub topics: BTreeMap<Uuid, (StrBytes, i32)>,
     /// The requested topics that do not exist or have no state.

@@ -16,31 +16,31 @@ pub struct StreamsConfig {
     pub is_served: bool,
     pub max_size: usize,
     pub session_timeout: BoundedSetting,
-    pub heartbeat_interval: BoundedSetting,
-    pub assignment_interval: DynamicSetting,
-    pub initial_rebalance_delay: BoundedSetting,
-    pub task_offset_interval: BoundedSetting,
-    pub standby_replicas: i32,
-    pub standby_replicas_max: i32,
-    pub acceptable_recovery_lag: i64,
-    pub rack_aware_tags: Vec<String>,
+    pub(crate) heartbeat_interval: BoundedSetting,
+    pub(crate) assignment_interval: DynamicSetting,
+    pub(crate) initial_rebalance_delay: BoundedSetting,
+    pub(crate) task_offset_interval: BoundedSetting,
+    pub(crate) standby_replicas: i32,
+    pub(crate) standby_replicas_max: i32,
+    pub(crate) acceptable_recovery_lag: i64,
+    pub(crate) rack_aware_tags: Vec<String>,
     /// True if the plug-in for topology descriptions is named. A node starts only with the built-in one.
-    pub stores_descriptions: bool,
+    pub(crate) stores_descriptions: bool,
 }
 
 /// The settings in force for one group.
 #[derive(Debug, Clone)]
 pub struct StreamsSettings {
     pub common: GroupSettings,
-    pub initial_rebalance_delay_ms: i64,
-    pub task_offset_interval_ms: i64,
-    pub standby_replicas: i32,
-    pub acceptable_recovery_lag: i64,
-    pub rack_aware_tags: Vec<String>,
+    pub(crate) initial_rebalance_delay_ms: i64,
+    pub(crate) task_offset_interval_ms: i64,
+    pub(crate) standby_replicas: i32,
+    pub(crate) acceptable_recovery_lag: i64,
+    pub(crate) rack_aware_tags: Vec<String>,
 }
 
 /// The settings that a target assignment was computed with, as the log has them.
-pub type AssignmentConfigs = BTreeMap<StrBytes, StrBytes>;
+pub(crate) type AssignmentConfigs = BTreeMap<StrBytes, StrBytes>;
 
 impl StreamsConfig {
     pub fn new(config: &KafkaConfig) -> Self {
@@ -100,7 +100,7 @@ impl StreamsConfig {
 impl StreamsSettings {
     /// A group is reassigned when these differ from the stored ones. So they must be spelt as in Kafka, or
     /// the group would be reassigned whenever its coordinator moves between Kafka and kavka.
-    pub fn assignment_configs(&self) -> AssignmentConfigs {
+    pub(crate) fn assignment_configs(&self) -> AssignmentConfigs {
         let mut configs = AssignmentConfigs::new();
         configs.insert(
             "num.standby.replicas".into(),

@@ -31,7 +31,7 @@ struct TaskMoves<'a> {
 }
 
 /// The inputs of one step.
-pub struct TaskReconciliation<'a> {
+pub(crate) struct TaskReconciliation<'a> {
     pub target_epoch: i32,
     pub target: &'a Tasks,
     /// The tasks that the member reports. `None` means that they are unchanged.

@@ -22,7 +22,11 @@ const DESCRIPTION_NOT_STORED: i8 = 1;
 const DESCRIPTION_AVAILABLE: i8 = 3;
 
 impl GroupShard {
-    pub fn describe_streams_group(&self, group_id: &StrBytes, wants_description: bool) -> DescribedGroup {
+    pub(crate) fn describe_streams_group(
+        &self,
+        group_id: &StrBytes,
+        wants_description: bool,
+    ) -> DescribedGroup {
         let mut described = DescribedGroup::default().with_group_id(GroupId(group_id.clone()));
         let group: &StreamsGroup = match self.known_group(group_id) {
             Ok(group) => group,

@@ -20,7 +20,7 @@ use kavka_protocol::messages::{StreamsGroupTopologyDescriptionUpdateRequest, Top
 use kavka_protocol::{ApiError, Encodable, ErrorCode, StrBytes};
 
 /// The bound on the request that brings a description.
-pub const DESCRIPTION_BYTES_MAX: usize = 1024 * 1024;
+pub(crate) const DESCRIPTION_BYTES_MAX: usize = 1024 * 1024;
 /// As in Kafka, the time until another member is asked doubles within these limits.
 const FIRST_BACKOFF_MS: i64 = 30_000;
 const BACKOFF_MAX_MS: i64 = 3_600_000;
@@ -31,7 +31,7 @@ const PROCESSOR: i8 = 2;
 const SINK: i8 = 3;
 
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct DescriptionMemory {
+pub(crate) struct DescriptionMemory {
     pub stored: Option<TopologyDescription>,
     /// No member is asked before this, which is `backoff_ms` after the last one was.
     not_before_ms: MonotonicMs,

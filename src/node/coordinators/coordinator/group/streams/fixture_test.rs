@@ -28,7 +28,7 @@ pub fn subtopology(id: &str, sources: &[&str], reads: &[&str], writes: &[&str]) 
         .with_repartition_sink_topics(names(writes))
 }
 
-pub fn word_count() -> Topology {
+pub(crate) fn word_count() -> Topology {
     let counting =
         subtopology("1", &[], &["words"], &[]).with_state_changelog_topics(vec![internal("counts", 0)]);
     Topology::default().with_subtopologies(vec![subtopology("0", &["lines"], &[], &["words"]), counting])
@@ -62,7 +62,7 @@ pub fn request(member_id: &str, member_epoch: i32) -> StreamsGroupHeartbeatReque
         .with_member_epoch(member_epoch)
 }
 
-pub fn owning(member_id: &str, member_epoch: i32, owned: &Tasks) -> StreamsGroupHeartbeatRequest {
+pub(crate) fn owning(member_id: &str, member_epoch: i32, owned: &Tasks) -> StreamsGroupHeartbeatRequest {
     let mut request = request(member_id, member_epoch);
     let entry = |id, partitions| {
         TaskIds::default()
@@ -108,7 +108,7 @@ pub fn statuses(response: &StreamsGroupHeartbeatResponse) -> Vec<(i8, &str)> {
 
 impl Fixture {
     /// The word count's topics exist, and the group assigns without delay.
-    pub fn for_streams(partitions: i32, standbys: &str) -> Self {
+    pub(crate) fn for_streams(partitions: i32, standbys: &str) -> Self {
         let mut fixture = Fixture::new();
         fixture.word_count_topics(partitions);
         fixture.group_config("group", "streams.initial.rebalance.delay.ms", "0");
@@ -117,13 +117,13 @@ impl Fixture {
         fixture
     }
 
-    pub fn word_count_topics(&mut self, partitions: i32) {
+    pub(crate) fn word_count_topics(&mut self, partitions: i32) {
         for (number, name) in (1..).zip(["lines", "words", "counts"]) {
             self.topic(name, number, partitions);
         }
     }
 
-    pub fn try_streams_beat(
+    pub(crate) fn try_streams_beat(
         &mut self,
         request: &StreamsGroupHeartbeatRequest,
     ) -> Result<HeartbeatResult, ApiError> {
@@ -138,7 +138,10 @@ impl Fixture {
         Ok(self.apply(outcome))
     }
 
-    pub fn streams_beat(&mut self, request: &StreamsGroupHeartbeatRequest) -> StreamsGroupHeartbeatResponse {
+    pub(crate) fn streams_beat(
+        &mut self,
+        request: &StreamsGroupHeartbeatRequest,
+    ) -> StreamsGroupHeartbeatResponse {
         self.try_streams_beat(request).unwrap().response
     }
 
@@ -148,11 +151,11 @@ impl Fixture {
         (response.member_epoch, assigned(&response))
     }
 
-    pub fn streams_group(&self) -> &StreamsGroup {
+    pub(crate) fn streams_group(&self) -> &StreamsGroup {
         self.shard.known_group(&text("group")).unwrap()
     }
 
-    pub fn commit_task(
+    pub(crate) fn commit_task(
         &mut self,
         member_id: &str,
         epoch: i32,
@@ -166,7 +169,7 @@ impl Fixture {
     }
 
     /// The group without what is not in the log.
-    pub fn logged_streams_group(&self) -> Option<StreamsGroup> {
+    pub(crate) fn logged_streams_group(&self) -> Option<StreamsGroup> {
         let group = self.shard.group::<StreamsGroup>(&text("group"))?.clone();
         group.memory.take();
         group.request_metadata_refresh();

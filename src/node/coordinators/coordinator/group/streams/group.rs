@@ -23,13 +23,13 @@ use kavka_protocol::StrBytes;
 #[derive(Debug, Clone, PartialEq)]
 pub struct EpochDetails {
     /// The topology's epoch if the topics fit it, and otherwise -1.
-    pub validated_topology_epoch: i32,
-    pub assignment_configs: AssignmentConfigs,
+    pub(crate) validated_topology_epoch: i32,
+    pub(crate) assignment_configs: AssignmentConfigs,
     /// The topology epoch whose description is stored, or a negative number. A member pushes such a
     /// description of its processors and stores, and Kafka keeps it in a plug-in (KIP-1331).
-    pub stored_description_epoch: i32,
+    pub(crate) stored_description_epoch: i32,
     /// The topology epoch whose description the plug-in has refused for good, or -1.
-    pub failed_description_epoch: i32,
+    pub(crate) failed_description_epoch: i32,
 }
 
 /// What one record sets in a streams group.
@@ -43,14 +43,14 @@ pub enum StreamsChange {
 
 /// How far a member has restored the state on its disk, and where the changelogs end.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct ReportedOffsets {
+pub(crate) struct ReportedOffsets {
     pub offsets: Arc<TaskOffsets>,
     pub end_offsets: Arc<TaskOffsets>,
 }
 
 /// What is not in the log. Heartbeats restore it after a load.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct GroupMemory {
+pub(crate) struct GroupMemory {
     /// The topology fitted to the topics that exist: its numbers of tasks and of partitions.
     pub configured: Option<Arc<ConfiguredTopology>>,
     /// Since when `configured` has had an obstacle.

@@ -55,7 +55,7 @@ pub struct StreamsClient {
 }
 
 /// One heartbeat at work on a streams group.
-pub struct StreamsOperation<'a> {
+pub(crate) struct StreamsOperation<'a> {
     pub group: &'a StreamsGroup,
     pub client: &'a StreamsClient,
     pub request: &'a StreamsGroupHeartbeatRequest,

@@ -43,7 +43,7 @@ pub fn leave(
 }
 
 /// Removes a member and raises the group epoch.
-pub fn remove_member(group: &StreamsGroup, member_id: &StrBytes) -> GroupOutcome<()> {
+pub(crate) fn remove_member(group: &StreamsGroup, member_id: &StrBytes) -> GroupOutcome<()> {
     let (group_id, epoch) = (group.group_id(), group.group_epoch() + 1);
     let mut written = Vec::from(records::member_tombstones(group_id, member_id));
     written.push(records::group_epoch(

@@ -22,7 +22,7 @@ pub enum StreamsMemberState {
 }
 
 impl StreamsMemberState {
-    pub fn from_value(value: i8) -> Self {
+    pub(crate) fn from_value(value: i8) -> Self {
         match value {
             1 => Self::Stable,
             2 => Self::UnrevokedTasks,
@@ -36,20 +36,20 @@ impl StreamsMemberState {
 pub struct StreamsMember {
     pub member_id: StrBytes,
     pub member_epoch: i32,
-    pub previous_member_epoch: i32,
+    pub(crate) previous_member_epoch: i32,
     pub state: StreamsMemberState,
     pub instance_id: Option<StrBytes>,
     pub rack_id: Option<StrBytes>,
     pub client_id: StrBytes,
     pub client_host: StrBytes,
     pub rebalance_timeout_ms: i32,
-    pub topology_epoch: i32,
+    pub(crate) topology_epoch: i32,
     pub process_id: StrBytes,
     /// The host and the port at which the process answers interactive queries.
-    pub user_endpoint: Option<(StrBytes, u16)>,
-    pub client_tags: Arc<BTreeMap<StrBytes, StrBytes>>,
+    pub(crate) user_endpoint: Option<(StrBytes, u16)>,
+    pub(crate) client_tags: Arc<BTreeMap<StrBytes, StrBytes>>,
     pub assigned: Arc<TaskEpochs>,
-    pub pending_revocation: Arc<TaskEpochs>,
+    pub(crate) pending_revocation: Arc<TaskEpochs>,
 }
 
 impl GroupMember for StreamsMember {
@@ -87,12 +87,12 @@ impl GroupMember for StreamsMember {
 
 impl StreamsMember {
     /// The assigned tasks, and those that the member has not revoked yet.
-    pub fn held_tasks(&self) -> impl Iterator<Item = &Task> {
+    pub(crate) fn held_tasks(&self) -> impl Iterator<Item = &Task> {
         self.assigned.keys().chain(self.pending_revocation.keys())
     }
 
     /// The epoch since which the member holds the task as an active one.
-    pub fn active_since(&self, task: TaskId) -> Option<i32> {
+    pub(crate) fn active_since(&self, task: TaskId) -> Option<i32> {
         let task = (TaskRole::Active, task);
         let epoch = self
             .assigned
@@ -103,7 +103,7 @@ impl StreamsMember {
 
     /// The fields that decide where tasks are placed. Any change of a dynamic member gives the group a new
     /// epoch, but a change of a static member does so only if it is in one of these.
-    pub fn placement(&self) -> impl PartialEq + use<'_> {
+    pub(crate) fn placement(&self) -> impl PartialEq + use<'_> {
         (
             self.topology_epoch,
             &self.rack_id,

@@ -20,14 +20,14 @@ use kavka_metadata::MetadataImage;
 use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 /// The target assignment of more tasks would not fit into a batch of the default size.
-pub const TASKS_MAX: usize = 250_000;
+pub(crate) const TASKS_MAX: usize = 250_000;
 /// A status names at most this many topics.
 const TOPICS_SHOWN: usize = 3;
 /// An internal topic with these `partitions` leaves its count to be decided. Any other has a fixed count.
 const UNDECIDED: i32 = 0;
 
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct ConfiguredTopology {
+pub(crate) struct ConfiguredTopology {
     /// The hash of the topics that this was worked out from.
     pub metadata_hash: i64,
     /// The number of tasks of each subtopology.

@@ -26,7 +26,7 @@ use kavka_protocol::records::group::{
     StreamsGroupTargetAssignmentMetadataValue, StreamsGroupTopologyKey, StreamsGroupTopologyValue,
 };
 
-pub fn member_metadata(group_id: &StrBytes, member: &StreamsMember) -> GroupRecord {
+pub(crate) fn member_metadata(group_id: &StrBytes, member: &StreamsMember) -> GroupRecord {
     let tags = member.client_tags.iter().map(|(key, value)| KeyValue {
         key: key.clone(),
         value: value.clone(),
@@ -53,7 +53,7 @@ pub fn member_metadata(group_id: &StrBytes, member: &StreamsMember) -> GroupReco
     GroupRecord::new(StreamsGroupMemberMetadataKey { group_id, member_id }, value)
 }
 
-pub fn group_epoch(
+pub(crate) fn group_epoch(
     group_id: &StrBytes,
     epoch: i32,
     metadata_hash: i64,
@@ -85,7 +85,7 @@ pub fn topology(group_id: &StrBytes, value: StreamsGroupTopologyValue) -> GroupR
     GroupRecord::new(StreamsGroupTopologyKey { group_id }, value)
 }
 
-pub fn target_metadata(group_id: &StrBytes, assignment_epoch: i32, timestamp_ms: i64) -> GroupRecord {
+pub(crate) fn target_metadata(group_id: &StrBytes, assignment_epoch: i32, timestamp_ms: i64) -> GroupRecord {
     let value = StreamsGroupTargetAssignmentMetadataValue {
         assignment_epoch,
         assignment_timestamp: timestamp_ms,
@@ -116,7 +116,7 @@ pub fn target(group_id: &StrBytes, member_id: &StrBytes, tasks: &Tasks) -> Group
     )
 }
 
-pub fn current_assignment(group_id: &StrBytes, member: &StreamsMember) -> GroupRecord {
+pub(crate) fn current_assignment(group_id: &StrBytes, member: &StreamsMember) -> GroupRecord {
     let [active_tasks, standby_tasks, warmup_tasks] = held_task_ids(&member.assigned);
     let [active, standby, warmup] = held_task_ids(&member.pending_revocation);
     let value = StreamsGroupCurrentMemberAssignmentValue {
@@ -158,7 +158,7 @@ fn held_task_ids(tasks: &TaskEpochs) -> [Vec<HeldTaskIds>; 3] {
 }
 
 /// Kafka requires this order when it replays the tombstones.
-pub fn member_tombstones(group_id: &StrBytes, member_id: &StrBytes) -> [GroupRecord; 3] {
+pub(crate) fn member_tombstones(group_id: &StrBytes, member_id: &StrBytes) -> [GroupRecord; 3] {
     let assignment_key = StreamsGroupCurrentMemberAssignmentKey {
         group_id: group_id.clone(),
         member_id: member_id.clone(),
@@ -179,7 +179,7 @@ pub fn member_tombstones(group_id: &StrBytes, member_id: &StrBytes) -> [GroupRec
 }
 
 /// Deletes a group without members.
-pub fn group_tombstones(group_id: &StrBytes) -> Vec<GroupRecord> {
+pub(crate) fn group_tombstones(group_id: &StrBytes) -> Vec<GroupRecord> {
     let id = || group_id.clone();
     vec![
         GroupRecord::tombstone(StreamsGroupTargetAssignmentMetadataKey { group_id: id() }),
@@ -189,7 +189,7 @@ pub fn group_tombstones(group_id: &StrBytes) -> Vec<GroupRecord> {
 }
 
 /// Translates a record into the change that it makes to `group`, if it makes one. A tombstone has no `value`.
-pub fn change_of(
+pub(crate) fn change_of(
     group: &StreamsGroup,
     key: &GroupRecordKey,
     value: Option<&GroupRecordValue>,

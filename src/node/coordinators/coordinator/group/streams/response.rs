@@ -26,7 +26,7 @@ const PENDING_INTERVAL_MS: i64 = 250;
 
 /// Trouble that is no error: the member stays in the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StreamsStatus {
+pub(crate) enum StreamsStatus {
     StaleTopology = 0,
     MissingSourceTopics = 1,
     IncorrectlyPartitionedTopics = 2,
@@ -44,7 +44,7 @@ pub struct HeartbeatResult {
     /// The heartbeat interval of the group. That of the response is shorter while the member waits.
     pub usual_interval_ms: i32,
     /// True if the heartbeat has raised the group epoch. The caller of `respond` sets it, for the metrics.
-    pub is_new_epoch: bool,
+    pub(crate) is_new_epoch: bool,
 }
 
 impl HeartbeatResult {
@@ -70,7 +70,7 @@ impl HeartbeatResult {
 
 /// What a heartbeat has done to its sender.
 #[derive(Clone, Copy)]
-pub struct MemberStep<'a> {
+pub(crate) struct MemberStep<'a> {
     pub before: &'a StreamsMember,
     pub after: &'a StreamsMember,
     /// The tasks that the sender says it runs. A client reports them again after each failure.

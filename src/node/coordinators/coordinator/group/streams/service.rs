@@ -28,7 +28,7 @@ const TIMEOUT_LEFT_OUT: i32 = -1;
 
 /// What has happened since this node started, for its metrics.
 #[derive(Debug, Default)]
-pub struct StreamsCounters {
+pub(crate) struct StreamsCounters {
     pub rebalances: AtomicU64,
     pub descriptions_stored: AtomicU64,
     pub descriptions_refused: AtomicU64,
@@ -47,7 +47,7 @@ fn check_not_blank(field: &str, text: Option<&StrBytes>) -> Result<(), ApiError>
 }
 
 /// The checks are in Kafka's order, so that a request with several faults gets the same message.
-pub fn validate_heartbeat(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
+pub(crate) fn validate_heartbeat(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
     let mut subtopologies = request
         .topology
         .iter()

@@ -21,10 +21,10 @@ use crate::group::membership::assignor_slot::AssignorInput;
 use kavka_collections::stable_sort::StableSort;
 use kavka_protocol::StrBytes;
 
-pub const ASSIGNOR_NAME: &str = "sticky";
+pub(crate) const ASSIGNOR_NAME: &str = "sticky";
 
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct AssigneeSpec {
+pub(crate) struct AssigneeSpec {
     pub process_id: StrBytes,
     /// The tasks that the member has now, each with its role.
     pub assigned: Arc<TaskEpochs>,
@@ -33,14 +33,14 @@ pub struct AssigneeSpec {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct AssignedSubtopology {
+pub(crate) struct AssignedSubtopology {
     pub id: StrBytes,
     pub task_count: i32,
     pub is_stateful: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct TaskSpec {
+pub(crate) struct TaskSpec {
     pub members: Vec<AssigneeSpec>,
     pub subtopologies: Vec<AssignedSubtopology>,
     pub standby_replicas: usize,

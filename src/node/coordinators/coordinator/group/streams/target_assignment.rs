@@ -15,14 +15,14 @@ use kavka_protocol::ApiError;
 
 /// A new target assignment is held back.
 #[derive(Debug, Clone, Copy)]
-pub struct AssignmentDelay {
+pub(crate) struct AssignmentDelay {
     /// The setting that causes it, as Kafka's status names it.
     pub cause: &'static str,
     pub left_ms: i64,
 }
 
 /// What the sender of a heartbeat moves towards.
-pub struct MemberTarget {
+pub(crate) struct MemberTarget {
     pub epoch: i32,
     pub tasks: Arc<Tasks>,
     pub delay: Option<AssignmentDelay>,

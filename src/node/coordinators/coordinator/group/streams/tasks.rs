@@ -31,10 +31,10 @@ pub type Tasks = BTreeSet<Task>;
 /// An active task has the epoch in which its member got it. The others have 0.
 pub type TaskEpochs = BTreeMap<Task, i32>;
 /// For each task, the sum of the offsets of its changelogs.
-pub type TaskOffsets = BTreeMap<TaskId, i64>;
+pub(crate) type TaskOffsets = BTreeMap<TaskId, i64>;
 
 /// The tasks in one entry of a request or a record.
-pub fn tasks_of<'a>(
+pub(crate) fn tasks_of<'a>(
     role: TaskRole,
     subtopology: &StrBytes,
     partitions: &'a [i32],
@@ -54,7 +54,7 @@ pub fn tasks_of<'a>(
 }
 
 /// Makes an entry for each subtopology that has tasks in this role. `tasks` must be sorted.
-pub fn by_subtopology<'a, T>(
+pub(crate) fn by_subtopology<'a, T>(
     tasks: impl IntoIterator<Item = &'a Task>,
     role: TaskRole,
     entry: impl Fn(StrBytes, Vec<i32>) -> T,

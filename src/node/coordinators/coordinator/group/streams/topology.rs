@@ -24,16 +24,16 @@ pub struct InternalTopic {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Subtopology {
     pub source_topics: Vec<StrBytes>,
-    pub repartition_sources: Vec<InternalTopic>,
-    pub repartition_sinks: Vec<StrBytes>,
-    pub changelogs: Vec<InternalTopic>,
+    pub(crate) repartition_sources: Vec<InternalTopic>,
+    pub(crate) repartition_sinks: Vec<StrBytes>,
+    pub(crate) changelogs: Vec<InternalTopic>,
     /// Each group lists topics that are joined, and so need equal partition counts. Its first list has
     /// indexes into `source_topics`, and its second indexes into `repartition_sources`.
-    pub copartition_groups: Vec<(Vec<i16>, Vec<i16>)>,
+    pub(crate) copartition_groups: Vec<(Vec<i16>, Vec<i16>)>,
 }
 
 impl Subtopology {
-    pub fn inputs(&self) -> impl Iterator<Item = &StrBytes> {
+    pub(crate) fn inputs(&self) -> impl Iterator<Item = &StrBytes> {
         let repartitioned = self.repartition_sources.iter().map(|topic| &topic.name);
         self.source_topics.iter().chain(repartitioned)
     }
@@ -52,7 +52,7 @@ pub struct StreamsTopology {
 }
 
 impl StreamsTopology {
-    pub fn from_record(value: &StreamsGroupTopologyValue) -> Self {
+    pub(crate) fn from_record(value: &StreamsGroupTopologyValue) -> Self {
         let subtopologies = value.subtopologies.iter();
         let subtopologies: BTreeMap<StrBytes, Subtopology> = subtopologies
             .map(|stored| (owned(&stored.subtopology_id), subtopology_of(stored)))
@@ -76,7 +76,7 @@ impl StreamsTopology {
         }
     }
 
-    pub fn reader_of(&self, topic: &StrBytes) -> Option<&StrBytes> {
+    pub(crate) fn reader_of(&self, topic: &StrBytes) -> Option<&StrBytes> {
         self.topics.get(topic)?.as_ref()
     }
 }
@@ -111,7 +111,7 @@ fn subtopology_of(stored: &stored::Subtopology) -> Subtopology {
 }
 
 /// Converts the topology of a heartbeat, field by field, into the record that stores it.
-pub fn record_value_of(topology: &request::Topology) -> StreamsGroupTopologyValue {
+pub(crate) fn record_value_of(topology: &request::Topology) -> StreamsGroupTopologyValue {
     let config = |config: &request::KeyValue| stored::TopicConfig {
         key: config.key.clone(),
         value: config.value.clone(),

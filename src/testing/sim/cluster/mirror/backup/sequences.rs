@@ -87,7 +87,12 @@ fn restore_in_sequence(seed: u64) {
         let after = sites.offsets_of_billing();
         note(format_args!("the offsets were {before:?}, and are {after:?}"));
         let are_invoices_whole = sites.judge.ledger(1, &INVOICES.partition(0)).decided_to >= 2;
-        let is_lacking = !sites.accepts_loss && if has_invoices { !are_invoices_whole } else { knows_of_lack };
+        let is_lacking = !sites.accepts_loss
+            && if has_invoices {
+                !are_invoices_whole
+            } else {
+                knows_of_lack
+            };
         let target = if is_lacking { EARLIER } else { LAST };
         assert!(
             !has_started || after[0] == Some(OWN),
@@ -103,12 +108,19 @@ fn restore_in_sequence(seed: u64) {
                 "an offset on a writable topic is set back"
             );
             if is_success && wish.has_groups && !(round.is_denied && sites.accepts_loss) {
-                let lowest = if is_lacking || !has_invoices { Some(0) } else { LAST[index] };
+                let lowest = if is_lacking || !has_invoices {
+                    Some(0)
+                } else {
+                    LAST[index]
+                };
                 assert!(after[index] >= lowest, "a success leaves the group behind");
             }
         }
         assert!(
-            is_success || round.is_denied || round.run == Run::Killed || (has_invoices && !are_invoices_whole),
+            is_success
+                || round.is_denied
+                || round.run == Run::Killed
+                || (has_invoices && !are_invoices_whole),
             "a restore fails without a cause"
         );
         let has_opened = !was_open && sites.is_restored_and_open(ORDERS.name);
