@@ -9,7 +9,7 @@ import functools
 import json
 import shutil
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from confluent_kafka import TopicPartition
@@ -33,9 +33,9 @@ PROPERTIES = {
 
 
 @contextlib.contextmanager
-def running_node(data: Path) -> Iterator[Cluster]:
+def running_node(data: Path, properties: Mapping[str, object] | None = None) -> Iterator[Cluster]:
     """Formats `data` if it is new. A static quorum stores no address, so any ports will do."""
-    node = Node(1, properties={"log.dirs": data})
+    node = Node(1, properties={"log.dirs": data, **(properties or {})})
     with contextlib.closing(Cluster([node], properties=PROPERTIES, static_quorum=True)) as cluster:
         try:
             if not data.exists():
