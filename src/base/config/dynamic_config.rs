@@ -15,8 +15,7 @@ use super::listener_changes::{LISTENERS, PROTOCOL_MAP};
 use super::listeners::LISTENER_LIMITS;
 use super::value::{self, ConfigValue};
 use super::{
-    ConfigError, KafkaConfig, ListenerSettings, group_config, listener_changes, providers, support,
-    tiering_checks,
+    ConfigError, KafkaConfig, ListenerSettings, group_config, listener_changes, providers, support, tiering,
 };
 
 /// This key of the file names the stored configs that the node leaves out.
@@ -273,7 +272,7 @@ fn check_reconfiguration(current: &KafkaConfig, changed: &KafkaConfig) -> Result
             }
         }
     }
-    if let Err(error) = tiering_checks::check_change(current, changed) {
+    if let Err(error) = tiering::checks::check_change(current, changed) {
         return refuse_change(error.to_string());
     }
     check_thread_counts(current, changed)

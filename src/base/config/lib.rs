@@ -3,7 +3,7 @@
 //! A file is read by `properties`, typed by `value` against the table in `definition`, and becomes a
 //! [`KafkaConfig`]. `support` says which keys kavka acts on, and `warnings` names the settings that have no
 //! effect. `dynamic_config` applies the changes that are stored in the metadata log, and `describe` reports
-//! the result. `tiering`, `tiering_checks` and `store_settings` are about tiered storage. `text` decodes
+//! the result. `tiering` and `store_settings` are about tiered storage. `text` decodes
 //! the text files of all commands.
 //!
 //! The *stored* configs are a broker's dynamic configs in the metadata. They have two *levels*: the cluster's
@@ -33,7 +33,6 @@ pub mod store_settings;
 pub mod support;
 pub mod text;
 pub mod tiering;
-mod tiering_checks;
 mod topic_config;
 pub mod value;
 pub mod warnings;

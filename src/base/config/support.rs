@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::definition::{ConfigDefinition, ConfigKey, ConfigType};
-use super::{ConfigError, KafkaConfig, authorizer_config, tiering_checks, value};
+use super::{ConfigError, KafkaConfig, authorizer_config, tiering, value};
 
 pub const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
@@ -523,7 +523,7 @@ pub(super) fn refuse_zookeeper(properties: &BTreeMap<String, String>) -> Result<
 
 pub(super) fn refuse_unsupported(config: &KafkaConfig) -> Result<(), ConfigError> {
     authorizer_config::check(config)?;
-    tiering_checks::check_node(config)?;
+    tiering::checks::check_node(config)?;
     refuse_unsupported_in(config.file_properties(), config.file_properties())
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::definition::{self, ConfigDefinition, ConfigKey};
 use super::value::{self, ConfigValue, FromConfigValue};
-use super::{ConfigError, KafkaConfig, tiering_checks};
+use super::{ConfigError, KafkaConfig, tiering};
 
 /// Apache Kafka 3.9 accepts segments from this size on, and later releases only from 1 MiB on.
 const OLD_SEGMENT_BYTES_MIN: i32 = 14;
@@ -250,7 +250,7 @@ pub fn validate_topic_config(
             "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})"
         )));
     }
-    tiering_checks::check_topic(config, existing, overrides)
+    tiering::checks::check_topic(config, existing, overrides)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The macros with which all crates log. They are tracing's, but keep the targets that filters know.
 //!
-//! tracing's own macros would give a line of `src/node/quorum/raft/types.rs` the target `kavka_raft::types`. These give
-//! it `kavka::raft::types`, which is the module's path in the library.
+//! tracing's own macros would give a line of `raft/types.rs` the target `kavka_raft::types`. These give it
+//! `kavka::raft::types`.
 
 /// Returns what takes the place of `kavka_`. Filters know some crates as parts of others.
 const fn parent_of(module: &str) -> &'static [u8] {

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use super::store_settings::{self, StoreSettings};
-use super::topic_config::topic_value;
-use super::{ConfigError, KafkaConfig, tiering};
+use crate::store_settings::{self, StoreSettings};
+use crate::topic_config::topic_value;
+use crate::{ConfigError, KafkaConfig, tiering};
 
 /// Kafka's tiered storage has two managers as plug-ins. Each pair is the key that names a manager's class,
 /// and the one class for which kavka stands in.
@@ -25,7 +25,7 @@ const UNLIMITED: i64 = -1;
 const SAME_AS_WHOLE: i64 = -2;
 
 /// A controller needs no store. It only has to know that the brokers have one.
-pub(super) fn check_node(config: &KafkaConfig) -> Result<(), ConfigError> {
+pub(crate) fn check_node(config: &KafkaConfig) -> Result<(), ConfigError> {
     // The store's URL must be well formed on any node that has one.
     store_settings::url_of(config)?;
     if !config.is_broker() || !tiering::is_enabled(config) {
@@ -47,14 +47,14 @@ pub(super) fn check_node(config: &KafkaConfig) -> Result<(), ConfigError> {
 
 /// What becomes of a key that has the prefix of one of the two managers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ManagerKey {
+pub(crate) enum ManagerKey {
     ActedOn,
     WithoutEffect,
     Unknown,
 }
 
 /// Returns `None` if `name` has neither prefix. The prefixes are themselves settings.
-pub(super) fn manager_key(config: &KafkaConfig, name: &str) -> Option<ManagerKey> {
+pub(crate) fn manager_key(config: &KafkaConfig, name: &str) -> Option<ManagerKey> {
     let after_prefix = |prefix_key| name.strip_prefix(&config.get::<String>(prefix_key).ok()?);
     let kind = match after_prefix(store_settings::PREFIX_KEY) {
         Some(key) => storage_manager_key(key),
@@ -177,7 +177,7 @@ impl Limits {
 
 /// Checks a change of a node's dynamic configs. As in Kafka, a change that leaves all defaults of logs as
 /// they are passes unchecked.
-pub(super) fn check_change(current: &KafkaConfig, changed: &KafkaConfig) -> Result<(), ConfigError> {
+pub(crate) fn check_change(current: &KafkaConfig, changed: &KafkaConfig) -> Result<(), ConfigError> {
     let limits_of = |config| ["ms", "bytes"].map(|unit| Limits::of(config, None, unit));
     let limits = limits_of(changed);
     if limits == limits_of(current) && changed.log_config == current.log_config {
@@ -188,7 +188,7 @@ pub(super) fn check_change(current: &KafkaConfig, changed: &KafkaConfig) -> Resu
 }
 
 /// Checks the configs that a topic is to have, `overrides`. `existing` are those that it has now.
-pub(super) fn check_topic(
+pub(crate) fn check_topic(
     config: &KafkaConfig,
     existing: &BTreeMap<String, String>,
     overrides: &BTreeMap<String, String>,
@@ -226,5 +226,5 @@ pub(super) fn check_topic(
 }
 
 #[cfg(test)]
-#[path = "tiering_checks_test.rs"]
-mod tiering_checks_test;
+#[path = "checks_test.rs"]
+mod checks_test;

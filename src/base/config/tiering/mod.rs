@@ -1,5 +1,7 @@
 //! Whether a node has tiered storage, and how a topic is tiered.
 
+pub(crate) mod checks;
+
 use std::collections::BTreeMap;
 
 use super::KafkaConfig;

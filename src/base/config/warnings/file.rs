@@ -6,7 +6,7 @@ use crate::support::{
     ACTED_ON, LISTENER_PREFIX, RACK_AWARE_SELECTOR, REFUSED, REPORTERS_ALLOWED, base_key, is_password,
     is_sasl_key, refusal_of,
 };
-use crate::tiering_checks::{self, ManagerKey};
+use crate::tiering::checks::{self, ManagerKey};
 use crate::{KafkaConfig, authorizer_config, describe, group_config, properties, providers};
 
 pub(super) const MECHANISMS: [&str; 5] = ["gssapi", "oauthbearer", "plain", "scram-sha-256", "scram-sha-512"];
@@ -131,7 +131,7 @@ pub(super) fn fault_of_prefix(config: &KafkaConfig, key: &ConfigKey, name: &str)
 /// For a name that the table of a node's keys lacks. Tiered storage's two managers, the authorizer and the
 /// config providers have such keys.
 fn remark_on_undefined_key(config: &KafkaConfig, name: &str, text: &str) -> KeyRemark {
-    if let Some(of_manager) = tiering_checks::manager_key(config, name) {
+    if let Some(of_manager) = checks::manager_key(config, name) {
         return match of_manager {
             ManagerKey::ActedOn => KeyRemark::Nothing,
             ManagerKey::WithoutEffect => KeyRemark::Neglected,
@@ -149,7 +149,7 @@ fn remark_on_undefined_key(config: &KafkaConfig, name: &str, text: &str) -> KeyR
         return KeyRemark::Nothing;
     }
     // In a file that holds secrets, a key without a value may be a password on a line of its own.
-    let may_be_secret = |key: &str| is_password(key) || tiering_checks::manager_key(config, key).is_some();
+    let may_be_secret = |key: &str| is_password(key) || checks::manager_key(config, key).is_some();
     let warning = if text.is_empty() && config.file_properties().keys().any(|key| may_be_secret(key)) {
         "A line with an unknown key and no value is ignored. It may be a password that has slipped \
          into the next line, so it is not shown."

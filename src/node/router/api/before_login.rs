@@ -12,6 +12,7 @@ use super::reply::{ErrorResponse, ResponseFrame, ResponseHead};
 use super::request::{RequestHead, decode};
 use super::request_error::RequestError;
 use super::router::{Router, route};
+use super::table;
 use kavka_protocol::ApiError;
 use kavka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 
@@ -31,7 +32,7 @@ impl Router {
             false => ApiVersionsRequest::default(),
         };
         let context = RequestContext::new(&self.broker, connection, head, version);
-        let response = super::cluster::api_versions::answer(&context, &request)
+        let response = table::answer_api_versions(&context, &request)
             .unwrap_or_else(|error| ApiVersionsResponse::error_response(&context, &request, &error));
         Ok((
             ResponseHead::of(&context).encode(&response)?,

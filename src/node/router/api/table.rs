@@ -3,6 +3,8 @@
 //! ApiVersions, the router and `docs/reference/broker/requests.md` are made from it. An API is here only if
 //! it works in full.
 
+/// The one handler that also answers before a login.
+pub(super) use super::cluster::api_versions::answer as answer_api_versions;
 use super::context::ListenerScope;
 use super::pipeline::auditing::audited;
 use super::pipeline::dispatch::{answer, decode_for, refuse_for};

@@ -151,11 +151,9 @@ impl Mirror {
             copy,
             upstream,
         };
-        let described = configs::describe(&self.destination, names, &COPIED_KEYS)
-            .await
-            .at_destination()?;
+        let described = configs::describe(&self.destination, names, &COPIED_KEYS).await;
         let (mut configs, mut result) = (BTreeMap::new(), Ok(()));
-        for (name, values) in described {
+        for (name, values) in described.at_destination()? {
             result = result.and(values.map(|it| drop(configs.insert(name, it))).at_destination());
         }
         (configs.iter_mut()).for_each(|(name, values)| unmask(values, name, &self.state()));

@@ -87,12 +87,8 @@ fn restore_in_sequence(seed: u64) {
         let after = sites.offsets_of_billing();
         note(format_args!("the offsets were {before:?}, and are {after:?}"));
         let are_invoices_whole = sites.judge.ledger(1, &INVOICES.partition(0)).decided_to >= 2;
-        let is_lacking = !sites.accepts_loss
-            && if has_invoices {
-                !are_invoices_whole
-            } else {
-                knows_of_lack
-            };
+        let lacks_invoices = has_invoices && !are_invoices_whole;
+        let is_lacking = !sites.accepts_loss && (lacks_invoices || (!has_invoices && knows_of_lack));
         let target = if is_lacking { EARLIER } else { LAST };
         assert!(
             !has_started || after[0] == Some(OWN),
@@ -117,10 +113,7 @@ fn restore_in_sequence(seed: u64) {
             }
         }
         assert!(
-            is_success
-                || round.is_denied
-                || round.run == Run::Killed
-                || (has_invoices && !are_invoices_whole),
+            is_success || round.is_denied || round.run == Run::Killed || lacks_invoices,
             "a restore fails without a cause"
         );
         let has_opened = !was_open && sites.is_restored_and_open(ORDERS.name);
