@@ -80,7 +80,7 @@ tables! {
     /// By the name of the restored topic.
     restores: RestoreEntry = "restore",
     /// By the SHA-256 of its topics' names.
-    setbacks: SetbackEntry = "setback",
+    lacks: LackEntry = "setback",
     /// By the backup's URL.
     backups: BackupReport = "backup",
 }
@@ -132,14 +132,14 @@ pub struct RestoreEntry {
     /// It is stored before the first damaged object is skipped.
     #[serde(default)]
     pub has_gaps: bool,
-    /// The names of the setbacks that its groups have had.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub setbacks: BTreeSet<String>,
+    /// The keys of the lacks that were found in runs with this topic. A later run can only add to them.
+    #[serde(rename = "setbacks", default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub lacks: BTreeSet<String>,
 }
 
-/// A restore has given groups earlier positions, because it lacked records of these topics of the backup.
+/// A run of a restore has lacked records of these topics of the backup. All its other topics share the entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SetbackEntry {
+pub struct LackEntry {
     pub topics: Vec<String>,
 }
 
@@ -343,12 +343,31 @@ pub struct Position {
     pub previous: Option<i64>,
     /// The last offset, with its metadata, that was published while no topic was stopped.
     pub safe: Option<(i64, String)>,
-    /// The offset that a promotion could not commit or has withheld. The next one tries again.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub owed: Option<(i64, String)>,
-    /// True if the last promotion had to set the group back, and could not.
+    /// The group's last position, as a promotion has taken it. Releases up to 0.3.0 keep it only while the
+    /// group lacks it, hence its name in the state.
+    #[serde(rename = "owed", skip_serializing_if = "Option::is_none")]
+    pub last: Option<(i64, String)>,
+    /// Where the promotions have wanted the group to begin. It is below `last` while a topic is uncovered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub goal: Option<i64>,
+    /// True once a promotion has seen that the group has its goal, or has started.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_settled: bool,
+    /// Only 0.3.0 sets this, in place of a goal that lies below what the group has.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_ahead: bool,
+}
+
+impl Position {
+    pub fn is_due(&self) -> bool {
+        self.last.is_some() && !self.is_settled
+    }
+
+    pub fn is_set_back(&self) -> bool {
+        self.goal
+            .zip(self.last.as_ref())
+            .is_some_and(|(goal, last)| goal < last.0)
+    }
 }
 
 /// The configs by which the source deletes, as they were last read. The copy gets them at its promotion.

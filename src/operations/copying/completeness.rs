@@ -245,6 +245,10 @@ impl Judgement {
         losses.flat_map(|(_, texts)| texts)
     }
 
+    pub fn outcomes(&self) -> impl Iterator<Item = &Outcome> {
+        self.findings.values().flatten().flat_map(Message::outcomes)
+    }
+
     pub fn losses(&self) -> Vec<String> {
         self.each_loss().map(Message::to_string).collect()
     }

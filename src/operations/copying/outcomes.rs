@@ -7,7 +7,9 @@ use std::cmp::Ordering;
 use std::fmt::{self, Display};
 use std::ops::{Deref, Range};
 
+use crate::CopyError;
 use crate::positions::Group;
+use crate::positions::plan::{Risk, Unreached, Unset};
 use kavka_cluster_client::mirror_state::STATE_TOPIC;
 use kavka_concepts::TopicPartition;
 use kavka_shell::time::iso;
@@ -152,6 +154,56 @@ pub enum Outcome {
         own: i64,
         wanted: i64,
     },
+    #[error("The group {group} keeps its own offset {own} of {name}. The source had {at_source}.")]
+    KeepsOwnOffset {
+        group: String,
+        name: TopicPartition,
+        own: i64,
+        at_source: i64,
+    },
+    #[error("These groups get the committed offsets that an earlier run has left out: {groups}.")]
+    LateOffsets { groups: String },
+    #[error("{}", about_unset(.0))]
+    OffsetsNotSet(Unset),
+    #[error(
+        "Do not start these groups yet, because their offsets could not be set back: {groups}. Remove the cause or \
+         add them to groups.exclude, and run this command again."
+    )]
+    GroupsAhead { groups: String },
+    #[error(
+        "The offsets of these groups may be ahead of their output, but could not be checked: {groups}. Remove the \
+         cause or add them to groups.exclude, and run this command again before they start."
+    )]
+    GroupsUnchecked { groups: String },
+    #[error(
+        "The copy of {topics} is missing or had not caught up, so it may lack the output of any group. The groups \
+         therefore begin at the log's start, and process records again. To give them their last committed offsets \
+         instead, name it in topics.exclude, and run this command again before they start."
+    )]
+    SetBackForCopies { topics: String },
+    #[error(
+        "The restore lacks records of {topics}, which may be the output of a group. So the groups on the other \
+         topics begin {}, and process records again. To give them their last committed offsets, run the restore \
+         again before they start, with the cause repaired or with --accept-loss.",
+        .at_ms.map_or("at the log start".to_owned(), |ms| format!("where they were at {}", iso(ms)))
+    )]
+    SetBackForRecords { topics: String, at_ms: Option<i64> },
+    #[error(
+        "An earlier run lacked records of {topics}, which may be the output of a group. So the groups that get \
+         their first offsets now begin at the log start. To give them their last committed offsets, run the \
+         restore again before they start, with the cause repaired and those topics chosen, or with --accept-loss."
+    )]
+    SetBackForEarlierRun { topics: String },
+    #[error(
+        "With --accept-loss, the groups get their last committed offsets, although the restore may lack their \
+         output in {topics}."
+    )]
+    LackAccepted { topics: String },
+    #[error(
+        "The groups on {exposed} were not set back, although the restore lacks records of {topics}. If those are a \
+         group's output, reset its offsets before it starts."
+    )]
+    NotSetBack { exposed: String, topics: String },
 
     // A backup and a restore tell these.
     #[error(
@@ -215,7 +267,49 @@ fn listed(spans: &[(TopicPartition, Range<i64>)]) -> String {
     Vec::from_iter(ranges).join(", ")
 }
 
+fn about_unset(
+    Unset {
+        group,
+        targets,
+        risk,
+        cause,
+    }: &Unset,
+) -> String {
+    let error = match cause {
+        Unreached::Unreadable(error) => CopyError::Destination(group.error(error)),
+        Unreached::Failed(error) => error.clone(),
+    };
+    let failure = match cause {
+        _ if *risk == Risk::Unchecked => {
+            return format!("Some committed offsets could not be checked. {error}");
+        }
+        Unreached::Unreadable(error) => {
+            format!(
+                "The committed offsets of the group {} cannot be read: {error}",
+                group.id
+            )
+        }
+        Unreached::Failed(_) => format!("Some committed offsets could not be set. {error}"),
+    };
+    let targets = Vec::from_iter(targets.iter().map(|(name, offset)| format!("{offset} in {name}")));
+    format!(
+        "{failure} It should begin at the offsets {}. Remove the cause, and run this command again before the group \
+         starts.",
+        targets.join(", ")
+    )
+}
+
 impl Outcome {
+    pub fn own_offset(group: &Group, name: &TopicPartition, own: i64, wanted: i64) -> Self {
+        let (group, name) = (group.clone(), name.clone());
+        Self::OwnOffset {
+            group,
+            name,
+            own,
+            wanted,
+        }
+    }
+
     /// True if it fails a command that `--accept-loss` would let go on.
     pub fn asks_to_accept_loss(&self) -> bool {
         matches!(

@@ -185,24 +185,24 @@ impl Mirrors {
         Ok(())
     }
 
-    /// The state knows which positions a promotion owes, but not whether somebody has set them since.
+    /// The state knows which positions no promotion has settled, but not whether somebody has set them since.
     async fn find_unplaced_groups(&mut self, cluster: &Cluster) {
-        let mut owed = BTreeMap::<String, BTreeSet<TopicPartition>>::new();
+        let mut due = BTreeMap::<String, BTreeSet<TopicPartition>>::new();
         for (topic, entry) in &self.state.topics {
             if let (Phase::Promoted { at_ms }, Some(id)) = (&entry.phase, &entry.id)
                 && self.age_ms(*at_ms) < LOSS_SHOWN_MS
             {
                 for (group, it) in of_topic(&self.state.positions, id).filter(|(_, it)| !it.is_share_group) {
-                    for (index, _) in it.partitions.iter().filter(|(_, it)| it.owed.is_some()) {
+                    for (index, _) in it.partitions.iter().filter(|(_, it)| it.is_due()) {
                         let name = TopicPartition::new(topic.as_str(), *index);
-                        owed.entry(group.to_owned()).or_default().insert(name);
+                        due.entry(group.to_owned()).or_default().insert(name);
                     }
                 }
             }
         }
-        let groups = Vec::from_iter(owed.keys().cloned());
+        let groups = Vec::from_iter(due.keys().cloned());
         for (group, offsets) in cluster.offsets_of_groups(&groups).await {
-            let mut lacking = owed.remove(&group).unwrap_or_default();
+            let mut lacking = due.remove(&group).unwrap_or_default();
             let mut is_unread = offsets.is_err();
             for (name, offset) in offsets.unwrap_or_default() {
                 match offset {

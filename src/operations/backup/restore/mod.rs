@@ -1,14 +1,15 @@
 //! `kavka restore` makes new topics from one checkpoint of a backup.
 //!
 //! ```text
-//! command   the command line
-//! time      chooses the checkpoint
-//! plan      chooses the topics, and finds what is in the way
-//! fitting   replaces the configs that the cluster refuses
-//! topics    claims and creates the topics, and in the end makes them writable
-//! records   appends the records
-//! logs      compares the restored logs with the backup's
-//! positions commits the positions of the groups
+//! command     the command line
+//! time        chooses the checkpoint
+//! plan        chooses the topics, and finds what is in the way
+//! fitting     replaces the configs that the cluster refuses
+//! topics      claims and creates the topics, and in the end makes them writable
+//! records     appends the records
+//! logs        compares the restored logs with the backup's
+//! shortfalls  finds out which records are lacking, and where the groups were before those
+//! positions   commits the positions of the groups
 //! ```
 //!
 //! A topic has the mirror's mark until it is whole, and the mirrors' state says which manifest it gets. Each
@@ -21,6 +22,7 @@ mod logs;
 mod plan;
 mod positions;
 mod records;
+mod shortfalls;
 mod time;
 mod topics;
 
@@ -48,7 +50,7 @@ use kavka_registry::client::RegistryClient;
 use kavka_shell::time::iso;
 use kavka_shell::units::counted;
 use logs::Moment;
-use positions::Shortfalls;
+use shortfalls::Shortfalls;
 
 pub struct Restoration {
     pub destination: Cluster,
@@ -196,7 +198,6 @@ impl Backup {
 
 impl Restore<'_> {
     async fn bring_back(&self, checkpoint: &Checkpoint, targets: &mut Vec<Target>) -> CopyResult {
-        Box::pin(self.reopen_for_new_groups(targets)).await?;
         Box::pin(self.create(targets)).await?;
         Box::pin(self.copy(checkpoint, targets)).await?;
         self.drop_unfinished(targets);
@@ -204,11 +205,8 @@ impl Restore<'_> {
         self.drop_unfinished(targets);
         Box::pin(self.raise_starts(targets)).await?;
         self.drop_unfinished(targets);
-        Box::pin(self.avoid_shortfalls(checkpoint, targets)).await?;
-        if self.settings.on_loss != OnLoss::Accept {
-            self.warn_of_groups_not_set_back(checkpoint, targets);
-        }
-        Box::pin(self.open(targets)).await?;
+        let has_all_groups = Box::pin(self.hand_over(checkpoint, targets)).await?;
+        Box::pin(self.open(targets, has_all_groups)).await?;
         let done = targets.iter().filter(|it| it.entry.phase == RestorePhase::Done);
         let ends = done.flat_map(Target::ends).collect();
         self.set_all_aside(self.destination.abort_again(&ends, &self.backup.print).await?);

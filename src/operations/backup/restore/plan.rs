@@ -258,7 +258,7 @@ impl Restore<'_> {
             id: None,
             phase: RestorePhase::Copying,
             has_gaps: false,
-            setbacks: BTreeSet::new(),
+            lacks: BTreeSet::new(),
         };
         Ok(Target {
             name: self.new_name(name).to_owned(),

@@ -43,7 +43,8 @@ impl Restore<'_> {
     /// A topic that fails holds up no other.
     pub(super) async fn copy(&self, checkpoint: &Checkpoint, targets: &[Target]) -> CopyResult {
         // The gaps of a topic that an earlier run has filled also hold back the positions of this run.
-        let seeks_gaps = targets.iter().any(|it| it.entry.phase != RestorePhase::Done);
+        let has_groups = targets.len() > 1 && targets.iter().any(|it| !it.manifest.groups.is_empty());
+        let seeks_gaps = has_groups || targets.iter().any(|it| it.entry.phase != RestorePhase::Done);
         let needed = targets
             .iter()
             .filter(|it| it.is_copying() || (seeks_gaps && it.entry.has_gaps));

@@ -202,10 +202,9 @@ impl Restore<'_> {
         self.store.update(&advance).await
     }
 
-    /// No topic becomes writable before all groups were given their positions. If one could not take them,
-    /// the topics stay in the phase `Opening`, so that the next run tries again.
-    pub(super) async fn open(&self, targets: &mut Vec<Target>) -> CopyResult {
-        let has_all_groups = Box::pin(self.commit_positions(targets)).await?;
+    /// Makes the topics writable. Unless all groups have their positions, the topics stay in the phase
+    /// `Opening`, so that the next run keeps to this checkpoint.
+    pub(super) async fn open(&self, targets: &[Target], has_all_groups: bool) -> CopyResult {
         let mut all = Vec::from_iter(targets.iter().filter(|it| it.entry.phase != RestorePhase::Done));
         self.advance(&all, RestorePhase::Opening).await?;
         let wanted = Box::pin(self.destination.persist(async || self.last_configs(&all).await)).await?;

@@ -3,6 +3,7 @@
 //! ```text
 //! barrier      when positions that were read may be published (pure)
 //! reading      lists groups, reads their positions, and finds out whether some may be hidden
+//! plan         which offsets a promotion or a restore commits (pure)
 //! committing   commits positions, with a result for each group
 //! ```
 //!
@@ -13,6 +14,9 @@ mod barrier;
 #[cfg(test)]
 mod barrier_test;
 mod committing;
+pub mod plan;
+#[cfg(test)]
+mod plan_test;
 mod reading;
 
 use std::collections::BTreeMap;

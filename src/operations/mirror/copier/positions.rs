@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::Copier;
 use super::barriers::CaughtUp;
 use crate::positions::{self, GroupsHere, HeldStarts, Outputs, RisenStart, Starts};
-use kavka_cluster_client::mirror_state::{Change, GroupEntry, MirrorEntry, Phase, State};
+use kavka_cluster_client::mirror_state::{Change, GroupEntry, MirrorEntry, Phase, Position, State};
 use kavka_copying::completeness::{Judgement, Kind, Part};
 use kavka_copying::positions::{
     Barrier, COMMIT_SECONDS, GROUPS_AT_ONCE, Group, HIDDEN_GROUPS_SECONDS, Positions, PositionsRead,
@@ -439,8 +439,13 @@ impl Copier<'_> {
             }
             let mut changes = positions::changes(state, &copied, wanted, |group, name, new, stored| {
                 if offset_in(&commits, group, name).is_some() {
-                    stored.previous = offset_in(&here.read.positions, group, name).or(stored.offset);
-                    (stored.offset, stored.owed, stored.is_ahead) = (Some(new.0), None, false);
+                    // What a promotion has stored before it gave the topic back no longer holds.
+                    *stored = Position {
+                        offset: Some(new.0),
+                        previous: offset_in(&here.read.positions, group, name).or(stored.offset),
+                        safe: stored.safe.take(),
+                        ..Position::default()
+                    };
                 }
                 if matches!(grade, Grade::Safe { .. }) {
                     stored.safe = Some(new.clone());

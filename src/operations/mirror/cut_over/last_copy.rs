@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 
+use super::positions::Basis;
 use super::promotion::Logs;
 use super::rest::Standstill;
 use crate::comparison::{Comparisons, Extent};
@@ -53,7 +54,8 @@ impl Mirror {
         judgement.merge(Box::pin(self.judge_sealed(&survey, topics, &from_other_replicas)).await?);
         // The next step would move the groups past records that are missing.
         self.fail_at_loss(&judgement)?;
-        judgement.merge(self.settle_positions(topics, &standstill.positions, logs).await?);
+        judgement.merge(Box::pin(self.settle_leftovers(topics, &standstill.positions)).await);
+        judgement.merge(Box::pin(self.hand_over(topics, Basis::Source(&standstill.positions, logs))).await?);
         self.raise_starts(&survey.copy, standstill).await?;
         Box::pin(self.copy_last_acls(topics, &mut judgement)).await?;
         Box::pin(self.copy_last_schemas(topics, &mut judgement)).await?;

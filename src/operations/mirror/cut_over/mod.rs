@@ -5,11 +5,15 @@
 //! rest        whether the source has come to rest, and the copy has all of it
 //! last_copy   the last check of the records, and the last configs
 //! positions   the last positions of the groups
+//! leftovers   deletes copied offsets that the source no longer has
 //! opening     removes the mark, and aborts open transactions
 //! reversal    marks the former source of a promoted topic, so that it can be copied to
+//! adoption    takes over the offsets that the groups have there
 //! ```
 
+mod adoption;
 mod last_copy;
+mod leftovers;
 mod opening;
 mod positions;
 mod promotion;

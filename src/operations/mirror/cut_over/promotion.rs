@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use tokio::time::sleep;
 
+use super::positions::{Basis, check_no_group_is_ahead};
 use crate::Mirror;
 use crate::positions::Outputs;
 use kavka_cluster_client::Metadata;
@@ -104,7 +105,7 @@ impl Mirror {
             let mut judgement = Judgement::default();
             match (copied.is_empty(), promotion.is_forced) {
                 (true, _) => {}
-                (false, true) => failures.extend(Box::pin(self.seal_by_force(&copied)).await?),
+                (false, true) => judgement = Box::pin(self.seal_by_force(&copied, &mut failures)).await?,
                 (false, false) => judgement = Box::pin(self.seal_as_planned(&copied, promotion)).await?,
             }
             unfinished.retain(|name, _| !failures.contains_key(name));
@@ -116,16 +117,40 @@ impl Mirror {
             )?);
             let promoted = with(|phase| matches!(phase, Phase::Promoted { .. }));
             failures.extend(Box::pin(self.keep_open(&promoted)).await?);
-            let owed = Box::pin(self.finish_positions(&opened, promotion)).await;
+            let later = Box::pin(self.revisit_groups(&opened, promotion, &mut judgement)).await;
             if !promotion.is_forced && failures.is_empty() {
                 Box::pin(self.check_nothing_left(&promotion.topics, &opened, &judgement)).await?;
             }
             chosen.retain(|name, _| !failures.contains_key(name));
             let outcome = self.tell_of_outcome(&chosen, &failures).await;
-            let groups = self.check_no_group_is_ahead(&copied.into_iter().chain(opened).collect());
             // No error may hide another, or a group that is ahead would be started.
-            both(both(outcome, owed), groups)
+            both(both(outcome, later), check_no_group_is_ahead(&judgement))
         })
+    }
+
+    /// Sees to the groups of the topics that an earlier promotion has `opened`, and adds its findings to
+    /// those that were `named` before.
+    async fn revisit_groups(
+        &self,
+        opened: &TopicIds,
+        promotion: &Promotion,
+        named: &mut Judgement,
+    ) -> CopyResult {
+        if opened.is_empty() {
+            return Ok(());
+        }
+        let is_forced = promotion.is_forced;
+        let hand_over = async || Box::pin(self.hand_over(opened, Basis::Stored { is_forced })).await;
+        let judgement = self.destination.persist(hand_over).await.or_else(|error| {
+            refuse!(error => "{error}\nThe groups are not checked. Run this command again before they start.")
+        })?;
+        named.merge(judgement.clone());
+        let on_loss = if is_forced {
+            OnLoss::Accept
+        } else {
+            self.settings.on_loss
+        };
+        judgement.conclude(on_loss, &self.print_remark)
     }
 
     /// Takes the topics whose copy was deleted out of `chosen`. A topic without a copy is a loss, which the
@@ -310,8 +335,9 @@ impl Mirror {
         Ok(())
     }
 
-    /// Returns the topics that could not be sealed. They hold up no other.
-    async fn seal_by_force(&self, topics: &TopicIds) -> CopyResult<Failures> {
+    /// Returns the findings that it has named. A topic that cannot be sealed is added to `failures`, and
+    /// holds up no other.
+    async fn seal_by_force(&self, topics: &TopicIds, failures: &mut Failures) -> CopyResult<Judgement> {
         let is_unfinished =
             |phase: &Phase| matches!(phase, Phase::Copying | Phase::Returning | Phase::Stopped { .. });
         self.tell_of_lag(topics);
@@ -319,7 +345,8 @@ impl Mirror {
             .update(&|state| advance(state, topics, &Phase::Sealing, is_unfinished))
             .await?;
         let seal = async {
-            let (logs, failures) = self.seal(topics).await?;
+            let (logs, unsealed) = self.seal(topics).await?;
+            failures.extend(unsealed);
             let topics = &TopicIds::from_iter(
                 topics
                     .clone()
@@ -329,10 +356,10 @@ impl Mirror {
             self.destination
                 .persist(async || Box::pin(self.withhold_stale_retention(topics)).await)
                 .await?;
-            self.force_positions(topics, &logs)
-                .await?
-                .conclude(OnLoss::Accept, &self.print_remark)?;
-            self.record_ends(topics, &logs).await.map(|()| failures)
+            let hand_over = async || Box::pin(self.hand_over(topics, Basis::Safe(&logs))).await;
+            let judgement = self.destination.persist(hand_over).await?;
+            judgement.conclude(OnLoss::Accept, &self.print_remark)?;
+            self.record_ends(topics, &logs).await.map(|()| judgement)
         };
         seal.await.or_else(
             |error| refuse!(error => "{error}\nThe promotion is not finished. Run this command again."),

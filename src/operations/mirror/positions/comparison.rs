@@ -65,11 +65,11 @@ impl Mirror {
             .await
             .at_destination()?;
         let (groups, mut risks) = (Vec::from_iter(earlier.keys().cloned()), Judgement::default());
-        let here = GroupsHere::read(&self.destination, &groups, topics).await;
+        let all_here = GroupsHere::read(&self.destination, &groups, topics).await;
         self.store.refresh().await?;
         let latest = read(&self.source, &groups, topics).await.positions;
         for (group, positions) in earlier {
-            let Some(here) = here.group(group, &self.state(), topics) else {
+            let Some(here) = all_here.group(group, &self.state(), topics) else {
                 continue;
             };
             let mut at_source = positions
@@ -79,15 +79,10 @@ impl Mirror {
                 let own = here
                     .offset(name)
                     .filter(|own| *own > offset && here.is_foreign(name))?;
-                Some(Outcome::OwnOffset {
-                    group: group.clone(),
-                    name: name.clone(),
-                    own,
-                    wanted: offset,
-                })
+                Some(Outcome::own_offset(group, name, own, offset))
             });
             if let Some(text) = ahead {
-                risks.add(here.kind_of_own_offset(), Part::Groups, text);
+                risks.add(all_here.kind_of_own_offset(group), Part::Groups, text);
             }
             let risk = at_source.find_map(|(name, offset)| {
                 let start = answer_for(&starts, name).unwrap_or(0);
@@ -101,7 +96,7 @@ impl Mirror {
                 risks.add(Kind::Missing, Part::Groups, text);
             }
         }
-        Ok((here.read, risks))
+        Ok((all_here.read, risks))
     }
 
     /// Names the groups that have never got a position on one of these topics, although it is promoted. One
@@ -130,7 +125,7 @@ impl Mirror {
         for (group, positions) in &source.positions {
             let lacking = positions.iter().find(|(name, _)| {
                 offset_in(&here.positions, group, name).is_none()
-                    && stored_at(&self.state(), &topics, group, name).is_none_or(|it| it.owed.is_some())
+                    && stored_at(&self.state(), &topics, group, name).is_none_or(|it| it.is_due())
             });
             let Some((name, (offset, _))) = lacking else {
                 continue;

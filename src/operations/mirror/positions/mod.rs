@@ -1,7 +1,7 @@
 //! The mirror's rules on the positions of groups.
 //!
 //! ```text
-//! standing     what a group is at the destination; what is committed, kept or deleted (pure)
+//! standing     what a group is at the destination; what a copier commits (pure)
 //! log_starts   when a copy drops what its source has dropped, and the floors that follow from that (pure)
 //! outputs      which topics may hold output that the safe positions run ahead of (pure)
 //! entries      the positions in the mirror's state (pure)
@@ -27,10 +27,10 @@ mod reading;
 mod rules_test;
 mod standing;
 
-pub(crate) use entries::{changes, stored, stored_at};
+pub(crate) use entries::{Stored, changes, note_step, progress, stored, stored_at};
 pub(crate) use log_starts::{HeldStarts, RisenStart, Starts, floors, lift};
 pub(crate) use outputs::Outputs;
-pub(crate) use reading::{GroupsHere, precedes_reversal};
-pub(crate) use standing::{GroupHere, Outcome, Settlement};
+pub(crate) use reading::{GroupsHere, reversal_end};
+pub(crate) use standing::GroupHere;
 
 pub(crate) const COPYING_POSITIONS: &str = "copying the positions";

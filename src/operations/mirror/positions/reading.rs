@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use super::{GroupHere, stored_at};
 use crate::Mirror;
 use kavka_cluster_client::Cluster;
-use kavka_cluster_client::mirror_state::{Phase, State};
+use kavka_cluster_client::mirror_state::{Phase, Position, State};
 use kavka_concepts::TopicPartition;
+use kavka_copying::completeness::Kind;
 use kavka_copying::positions::{
     Group, Positions, PositionsRead, TopicIds, may_have_members, offset_in, read,
 };
@@ -30,16 +31,24 @@ impl GroupsHere {
         let stored = |name: &TopicPartition| stored_at(state, topics, group, name);
         // A reversal cannot take over the old positions of a group that is denied or hidden just then.
         let here = GroupHere::new(found, stored).adopting(|name, offset| {
-            let is_owed = stored(name).is_some_and(|it| it.owed.is_some());
+            let is_due = stored(name).is_some_and(Position::is_due);
             stored(name).is_none_or(|it| it.offset.is_none())
-                && (is_owed || is_read_only(state, name))
-                && precedes_reversal(state, name, offset)
+                && (is_due || is_read_only(state, name))
+                && Some(offset) <= reversal_end(state, name)
         });
         Some(if self.running.contains(&group.id) {
             here.with_members()
         } else {
             here
         })
+    }
+
+    /// Nothing shows whether a group without members has moved, or has only had a trial read.
+    pub fn kind_of_own_offset(&self, group: &Group) -> Kind {
+        match self.running.contains(&group.id) {
+            true => Kind::Excluded,
+            false => Kind::Missing,
+        }
     }
 
     pub async fn read(cluster: &Cluster, groups: &[Group], topics: &TopicIds) -> Self {
@@ -60,21 +69,17 @@ fn is_read_only(state: &State, name: &TopicPartition) -> bool {
     entry.is_some_and(|it| matches!(it.phase, Phase::Copying | Phase::Sealing))
 }
 
-/// True if the partition had reached this offset before it was copied back. A reversal notes its first epoch
-/// at the last record, which lies one below the position of a group that has read all.
-pub(crate) fn precedes_reversal(state: &State, name: &TopicPartition, offset: i64) -> bool {
-    let was_reversed = state.topics.get(&*name.topic).is_some_and(|it| it.reversals > 0);
-    was_reversed
-        && state
-            .partition(name)
-            .is_some_and(|it| match it.epochs.is_empty() {
-                // Nothing was copied, so all records are old until applications can write.
-                true => is_read_only(state, name),
-                false => it
-                    .epochs
-                    .iter()
-                    .all(|start| offset <= start.offset.saturating_add(1)),
-            })
+/// Where the partition ended before it was copied back, if it was. A reversal notes its first epoch at the
+/// last record, which lies one below the position of a group that has read all.
+pub(crate) fn reversal_end(state: &State, name: &TopicPartition) -> Option<i64> {
+    state.topics.get(&*name.topic).filter(|it| it.reversals > 0)?;
+    let starts = state.partition(name)?.epochs.iter();
+    Some(match starts.map(|it| it.offset).min() {
+        Some(start) => start.saturating_add(1),
+        // Nothing was copied, so all records are old until applications can write.
+        None if is_read_only(state, name) => i64::MAX,
+        None => state.copy_end(name),
+    })
 }
 
 impl Mirror {
@@ -158,7 +163,6 @@ mod reading_test {
                 ..PartitionEntry::default()
             },
         );
-        let precedes = |offset| precedes_reversal(&state, &TopicPartition::new("orders", 0), offset);
-        assert_eq!([8, 9, 10].map(precedes), [true, true, false]);
+        assert_eq!(reversal_end(&state, &TopicPartition::new("orders", 0)), Some(9));
     }
 }

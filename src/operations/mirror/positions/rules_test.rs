@@ -66,14 +66,6 @@ fn floor_never_passes_the_source_or_replaces_a_foreign_offset() {
 }
 
 #[test]
-fn promotion_keeps_only_what_the_group_has_read_further_itself() {
-    let wanted = offsets(&[45, 45, 45, 45, 45, 0, 200]);
-    let settlement = here(&[60, 50, 30, 101, 45]).settle(&wanted, |_| Some(5..100));
-    assert_eq!(settlement.kept, [(orders(0), 60)]);
-    assert_eq!(settlement.commits, offsets(&[-1, 45, 45, 45, -1, 5, 100]));
-}
-
-#[test]
 fn absent_or_moved_group_loses_no_offset() {
     let rest = offsets(&[50]);
     assert_eq!(here(&[50, 50, 60]).leftovers(&rest), [orders(1)]);
@@ -142,13 +134,6 @@ fn position_that_is_absent_deleted_or_taken_back_could_skip_records() {
 }
 
 #[test]
-fn second_promotion_replaces_no_offset_of_the_group_itself() {
-    let settlement = here(&[60, 50, 30]).settle_late(&offsets(&[45; 4]), |_| Some(0..100));
-    assert_eq!(settlement.kept, [(orders(0), 60)]);
-    assert_eq!(settlement.commits, offsets(&[-1, 45, -1, 45]));
-}
-
-#[test]
 fn topic_is_uncovered_until_its_present_copy_has_passed_a_barrier() {
     let entry = TopicEntry {
         mirror: "old".into(),
@@ -183,33 +168,4 @@ fn topic_is_uncovered_until_its_present_copy_has_passed_a_barrier() {
     assert_eq!(is_covered(&outputs), [false; 3], "noted after the barrier");
     outputs.note_passed(&Barrier::default(), &outputs.names(), &TopicIds::new(), |_| true);
     assert_eq!(is_covered(&outputs), [true; 3], "deleted at the source");
-}
-
-#[test]
-fn promotion_notes_what_it_owes_and_which_group_is_still_ahead() {
-    let note = |wanted, committed: Option<i64>, has_failed| {
-        let mut stored = Position {
-            offset: committed,
-            previous: committed.map(|it| it - 5),
-            ..Position::default()
-        };
-        let (last, log) = (&(50, String::new()), 10..90);
-        let outcome = Outcome {
-            wanted,
-            last,
-            log,
-            has_failed,
-        };
-        outcome.note(&mut stored, |offset| offset <= 30);
-        (stored.owed.map(|it| it.0), stored.is_ahead, stored.previous)
-    };
-    assert_eq!(note(50, Some(50), false), (None, false, Some(45)));
-    assert_eq!(note(0, Some(10), false), (Some(50), false, None));
-    assert_eq!(note(50, Some(50), true), (Some(50), false, Some(45)));
-    assert_eq!(note(50, Some(60), true), (Some(50), true, Some(55)));
-    // The log start is as far back as a group can go.
-    assert_eq!(note(0, Some(10), true), (Some(50), false, Some(5)));
-    // After a reversal at 30, a group that was never read has an offset of at most 30.
-    assert_eq!(note(0, None, true), (Some(50), true, None));
-    assert_eq!(note(50, None, true), (Some(50), false, None));
 }

@@ -1,16 +1,15 @@
-//! Decides what a group is at the destination, and which of its positions are committed, kept or deleted.
-//! Pure.
+//! Decides what a group is at the destination, which positions a copier commits for it, and which a
+//! promotion deletes. Pure.
 //!
 //! A group is judged as a whole. One that has moved commits nothing on a quiet partition, so its position
 //! there still looks like the mirror's.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 use kavka_cluster_client::mirror_state::Position;
 use kavka_concepts::TopicPartition;
-use kavka_copying::completeness::Kind;
 use kavka_copying::positions::GroupPositions;
+use kavka_copying::positions::plan::Found;
 use kavka_io::switches::{Rule, is_off};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,47 +28,6 @@ pub(crate) struct GroupHere {
     found: GroupPositions,
     /// The partitions on which somebody else has committed.
     foreign: BTreeSet<TopicPartition>,
-}
-
-/// What a promotion does with the positions that a group should have.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Settlement {
-    pub commits: GroupPositions,
-    /// The group's own offsets, where it has read further at the destination.
-    pub kept: Vec<(TopicPartition, i64)>,
-}
-
-/// What a promotion has tried to commit for a group on one partition.
-pub(crate) struct Outcome<'a> {
-    pub wanted: i64,
-    /// The group's last copied position. It is beyond `wanted` while a topic is uncovered.
-    pub last: &'a (i64, String),
-    pub log: Range<i64>,
-    pub has_failed: bool,
-}
-
-fn within(log: &Range<i64>, offset: i64) -> i64 {
-    offset.max(log.start).min(log.end)
-}
-
-impl Outcome<'_> {
-    /// Notes what the next promotion must do. `precedes_reversal` is true of an offset that the log had
-    /// reached before it was copied back.
-    pub fn note(&self, stored: &mut Position, precedes_reversal: impl Fn(i64) -> bool) {
-        let (offset, metadata) = self.last;
-        let (target, is_withheld) = (within(&self.log, self.wanted), self.wanted < *offset);
-        let is_beyond_target = match stored.offset.max(stored.previous) {
-            Some(committed) => committed > target,
-            // A group that a reversal could not read still has its offset from before.
-            None => target < self.log.end && precedes_reversal(target + 1),
-        };
-        stored.is_ahead = self.has_failed && is_beyond_target;
-        stored.owed = (self.has_failed || is_withheld).then(|| (self.log.end.min(*offset), metadata.clone()));
-        if !self.has_failed && (is_withheld || stored.previous > Some(target)) {
-            // If the group reads up to that offset again, it is the group's own.
-            stored.previous = None;
-        }
-    }
 }
 
 fn chosen(from: &GroupPositions, is_chosen: impl Fn(&TopicPartition, i64) -> bool) -> GroupPositions {
@@ -117,11 +75,11 @@ impl GroupHere {
         self.standing == Standing::Mirrored
     }
 
-    /// Nothing shows whether a group without members has moved, or has only had a trial read.
-    pub fn kind_of_own_offset(&self) -> Kind {
-        match self.standing {
-            Standing::Running => Kind::Excluded,
-            Standing::Mirrored | Standing::Moved => Kind::Missing,
+    pub fn found(&self, name: &TopicPartition) -> Found {
+        match self.found.get(name) {
+            None => Found::Nothing,
+            Some((own, _)) if self.foreign.contains(name) => Found::Own(*own),
+            Some((offset, metadata)) => Found::Copied(*offset, metadata.clone()),
         }
     }
 
@@ -168,43 +126,6 @@ impl GroupHere {
             }
             None => true,
         })
-    }
-
-    /// `log` gives the offsets of a sealed log.
-    pub fn settle(
-        &self,
-        wanted: &GroupPositions,
-        log: impl Fn(&TopicPartition) -> Option<Range<i64>>,
-    ) -> Settlement {
-        let mut settlement = Settlement::default();
-        for (name, (offset, metadata)) in wanted {
-            let Some(log) = log(name) else { continue };
-            let offset = within(&log, *offset);
-            match self.found.get(name) {
-                Some((found, _)) if self.foreign.contains(name) && offset < *found && *found <= log.end => {
-                    settlement.kept.push((name.clone(), *found));
-                }
-                Some((found, text))
-                    if *found == offset && (text == metadata || self.standing != Standing::Mirrored) => {}
-                _ => drop(
-                    settlement
-                        .commits
-                        .insert(name.clone(), (offset, metadata.clone())),
-                ),
-            }
-        }
-        settlement
-    }
-
-    /// Like `settle`, for logs that are open. An offset that somebody else has committed stays in any case.
-    pub fn settle_late(
-        &self,
-        wanted: &GroupPositions,
-        log: impl Fn(&TopicPartition) -> Option<Range<i64>>,
-    ) -> Settlement {
-        let mut settlement = self.settle(wanted, log);
-        settlement.commits.retain(|name, _| !self.is_foreign(name));
-        settlement
     }
 
     pub fn is_foreign(&self, name: &TopicPartition) -> bool {

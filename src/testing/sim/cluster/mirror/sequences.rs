@@ -2,9 +2,10 @@
 //! group by what the manual promises. `backup/sequences.rs` does the same for restores.
 //!
 //! The group reads `orders` and `refunds`, and writes `invoices`. A sequence has two runs, each under any
-//! conditions, and then one that nothing hinders. The seed is the number of the sequence, and also chooses
-//! the moment of a kill.
+//! conditions, and then those that bring the group to its last offsets. The seed is the number of the
+//! sequence, and also chooses the moment of a kill.
 
+use super::super::setup::pick;
 use super::super::workloads::admin::Topic;
 use super::super::workloads::offsets::OFFSETS;
 use super::super::workloads::transactions::INPUT;
@@ -131,7 +132,7 @@ impl Sites {
             let logs = [TopicPartition::new(STATE_TOPIC, 0), OFFSETS.partition(0)];
             logs.iter().map(|it| sites.judge.ledger(1, it).decided_to).sum()
         };
-        let (before, count) = (written(self), fastrand::i64(1..24));
+        let (before, count) = (written(self), fastrand::i64(1..pick(&[4, 12, 24])));
         while written(self) < before + count && !self.has_ended(host) {
             self.run_for(1);
         }
@@ -223,10 +224,15 @@ fn promote_in_sequence(seed: u64) {
         run: Run::Usual,
         ..second
     };
+    let waiver = Round {
+        invoices: Invoices::Waived,
+        ..third
+    };
+    let waiver = (third.invoices == Invoices::Lacking).then_some(waiver);
     let (mut sites, mut expectation) = (Sites::with_billing(), Expectation::default());
     sites.copy_billing(fastrand::bool());
     let at_source = sites.offsets_of_billing();
-    for round in [first, second, third] {
+    for round in [first, second, third].into_iter().chain(waiver) {
         if round.invoices != Invoices::Whole && sites.topic_id(1, INVOICES.name).is_some() {
             sites.complete(1, "a copy is deleted", async |mut admin| {
                 delete(&mut admin, INVOICES).await
