@@ -11,7 +11,6 @@ use crate::configs::{Values, is_marked, is_protection, is_refusal};
 use crate::reading::{Place, about};
 use crate::{At, CopyError, CopyResult, refuse};
 use kavka_cluster_client::admin::configs::ConfigChange;
-use kavka_cluster_client::admin::copies::CopySupport;
 use kavka_cluster_client::{
     ByPartition, Cluster, ClusterError, ClusterResult, Metadata, Node, Route, check, text, topic_name,
 };
@@ -60,23 +59,8 @@ impl Destination {
     /// Returns the brokers.
     pub async fn check_takes_copies(&self) -> CopyResult<Vec<Node>> {
         let brokers = self.cluster.nodes().await.at_destination()?;
-        let answers = join_all(brokers.iter().map(|broker| self.cluster.copy_support(broker.id))).await;
-        let with = |support| {
-            Vec::from_iter(
-                brokers
-                    .iter()
-                    .zip(&answers)
-                    .filter(|(_, it)| **it == Ok(support))
-                    .map(|(it, _)| it.id),
-            )
-        };
-        if !with(CopySupport::OldKavka).is_empty() {
-            refuse!(
-                "The destination's brokers {} run a kavka that is too old for a mirror or a restore. Upgrade them first.",
-                listed(with(CopySupport::OldKavka))
-            );
-        }
-        if with(CopySupport::Present).is_empty() {
+        let answers = join_all(brokers.iter().map(|broker| self.cluster.takes_copies(broker.id))).await;
+        if !answers.contains(&Ok(true)) {
             answers
                 .iter()
                 .cloned()

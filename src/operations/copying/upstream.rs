@@ -4,7 +4,6 @@ use futures_util::future::join_all;
 
 use crate::outcomes::Outcome;
 use crate::{At, CopyResult, refuse};
-use kavka_cluster_client::admin::copies::CopySupport;
 use kavka_cluster_client::mirror_state::{STATE_TOPIC, State, read_changes};
 use kavka_cluster_client::{Cluster, Metadata};
 use kavka_protocol::ErrorCode;
@@ -17,14 +16,15 @@ pub async fn read_upstream(cluster: &Cluster, source: &Metadata, upstream: &mut 
     let from = upstream.next_offset;
     if from == 0 {
         // Elsewhere than on kavka, any producer can have written a topic of that name.
-        let answers = join_all(source.brokers.iter().map(|it| cluster.copy_support(it.id))).await;
-        if !answers.contains(&Ok(CopySupport::Present)) {
+        let answers = join_all(source.brokers.iter().map(|it| cluster.takes_copies(it.id))).await;
+        if !answers.contains(&Ok(true)) {
             return answers.into_iter().try_for_each(|it| it.map(drop)).at_source();
         }
     }
     let mut apply = |offset, key: &[u8], value: Option<&[u8]>| upstream.apply(offset, key, value);
     match Box::pin(read_changes(cluster, from, &mut apply)).await {
-        // Only the topics that need that state are refused then.
+        // Other topics can be copied without the source's state. A topic that is marked at the source is
+        // refused later, because only that state has its true `max.message.bytes`.
         Err(error) if error.code() == ErrorCode::TopicAuthorizationFailed => Ok(()),
         Ok(Some((_, end))) if end < from => {
             *upstream = State::default();

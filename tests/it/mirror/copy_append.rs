@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kavka_cluster_client::admin::copies::CopySupport;
 use kavka_cluster_client::mirror_state::STATE_TOPIC;
 use kavka_cluster_client::{ClientSettings, Properties};
 use kavka_concepts::TopicPartition;
@@ -155,10 +154,7 @@ fn abort(client: &mut Client, producer_id: i64) -> ErrorCode {
 #[test]
 fn copy_needs_the_mark_the_topic_id_the_end_and_the_last_ticket() {
     let (mut node, mut client, mut copier) = start(&[("message.max.bytes", "27")]);
-    assert_eq!(
-        copier.runtime.block_on(copier.cluster.copy_support(1)),
-        Ok(CopySupport::Present)
-    );
+    assert_eq!(copier.runtime.block_on(copier.cluster.takes_copies(1)), Ok(true));
     for (name, configs) in [("plain", &[][..]), ("__transaction_state", &[MARKED])] {
         topic::create(&mut client, name, 1, configs);
         let mut other = Copier::new(node.address(), name);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::{ByPartition, Cluster, ClusterError, ClusterResult, Route, by_topic, check, completed, text};
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend, MARK, MARK_KEY};
-use kavka_concepts::{ConfigResource, HealthQuestion, TopicPartition};
+use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_config::describe::ConfigSource;
 use kavka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kavka_protocol::messages::produce_response::PartitionProduceResponse;
@@ -18,14 +18,6 @@ use kavka_protocol::{ApiKey, ErrorCode};
 const LAST_PRODUCE_WITH_NAMES: i16 = 12;
 const FIRST_API_VERSIONS_WITH_TAGS: i16 = 3;
 const ACKS_ALL: i16 = -1;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CopySupport {
-    Present,
-    OldKavka,
-    /// The broker answers none of kavka's own questions.
-    Foreign,
-}
 
 impl Cluster {
     /// Whether each topic is marked. One whose configs this user may not read is left out.
@@ -73,8 +65,8 @@ impl Cluster {
         Ok((completed(answers, asked), throttle))
     }
 
-    /// Asks in ApiVersions, which needs no rights. An older kavka shows itself by telling its health.
-    pub async fn copy_support(&self, broker: i32) -> ClusterResult<CopySupport> {
+    /// Asks in ApiVersions, which needs no rights.
+    pub async fn takes_copies(&self, broker: i32) -> ClusterResult<bool> {
         let build = |version| {
             if version < FIRST_API_VERSIONS_WITH_TAGS {
                 return ApiVersionsRequest::default();
@@ -83,18 +75,14 @@ impl Cluster {
                 .with_client_software_name(text("kavka"))
                 .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
             request.unknown_tagged_fields.insert(COPY_TAG, Bytes::new());
-            HealthQuestion::default().add_to(request)
+            request
         };
         let route = Route::Node(broker);
         let response = self
             .call_up_to(FIRST_API_VERSIONS_WITH_TAGS, route, build, Ok)
             .await?;
         check(response.error_code, None)?;
-        Ok(match HealthQuestion::answer_in(&response) {
-            _ if response.unknown_tagged_fields.contains_key(&COPY_TAG) => CopySupport::Present,
-            Some(_) => CopySupport::OldKavka,
-            None => CopySupport::Foreign,
-        })
+        Ok(response.unknown_tagged_fields.contains_key(&COPY_TAG))
     }
 }
 

@@ -6,7 +6,6 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Recorder;
-use kavka_cluster_client::admin::copies::CopySupport;
 use kavka_cluster_client::mirror_state::{BackupReport, Change, Loss, STATE_TOPIC, State};
 use kavka_cluster_client::{Cluster, ClusterResult, Route, topic_name};
 use kavka_copying::reading::cluster_id;
@@ -154,8 +153,8 @@ impl Recorder<'_> {
 /// It only asks, so that a cluster which takes no report gets no topic for it either.
 async fn check_takes_reports(cluster: &Cluster) -> CopyResult {
     let brokers = cluster.nodes().await.at_source()?;
-    for answer in join_all(brokers.iter().map(|it| cluster.copy_support(it.id))).await {
-        if answer.at_source()? != CopySupport::Present {
+    for answer in join_all(brokers.iter().map(|it| cluster.takes_copies(it.id))).await {
+        if !answer.at_source()? {
             refuse!("A broker is not kavka, or too old for that.");
         }
     }
