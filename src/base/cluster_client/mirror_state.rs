@@ -343,9 +343,8 @@ pub struct Position {
     pub previous: Option<i64>,
     /// The last offset, with its metadata, that was published while no topic was stopped.
     pub safe: Option<(i64, String)>,
-    /// The group's last position, as a promotion has taken it. Releases up to 0.3.0 keep it only while the
-    /// group lacks it, hence its name in the state.
-    #[serde(rename = "owed", skip_serializing_if = "Option::is_none")]
+    /// The group's last position, as a promotion has taken it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<(i64, String)>,
     /// Where the promotions have wanted the group to begin. It is below `last` while a topic is uncovered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -353,6 +352,10 @@ pub struct Position {
     /// True once a promotion has seen that the group has its goal, or has started.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_settled: bool,
+    /// This repeats `last` while the group lacks it. Releases up to 0.3.0 know only this field, and a user
+    /// may go back to them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owed: Option<(i64, String)>,
     /// Only 0.3.0 sets this, in place of a goal that lies below what the group has.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_ahead: bool,
@@ -360,13 +363,7 @@ pub struct Position {
 
 impl Position {
     pub fn is_due(&self) -> bool {
-        self.last.is_some() && !self.is_settled
-    }
-
-    pub fn is_set_back(&self) -> bool {
-        self.goal
-            .zip(self.last.as_ref())
-            .is_some_and(|(goal, last)| goal < last.0)
+        self.owed.is_some() && !self.is_settled
     }
 }
 

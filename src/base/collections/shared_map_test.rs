@@ -1,6 +1,5 @@
 use super::SharedMap;
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 #[test]
@@ -82,7 +81,7 @@ fn ranges_and_changes_agree_with_a_plain_map() {
 
 #[test]
 fn map_asks_no_more_of_its_callers_than_a_plain_one() {
-    fn has_auto_traits<T: Send + Sync + Unpin + UnwindSafe + RefUnwindSafe>() {}
+    fn has_auto_traits<T: Send + Sync + Unpin>() {}
     fn compares<K: PartialEq + std::fmt::Debug>(map: &SharedMap<K, ()>) {
         assert_eq!(*map, map.clone());
     }

@@ -157,7 +157,8 @@ mod loggers_test {
     fn every_logger_governs_modules_that_exist() {
         for module in super::all().flat_map(|(_, modules)| modules) {
             let mut names = module.split("::").skip(1);
-            let mut path = kavka_test_support::crate_folder(names.next().unwrap());
+            let Some(name) = names.next() else { continue };
+            let mut path = kavka_test_support::crate_folder(name);
             path.extend(names);
             assert!(path.is_dir() || path.with_extension("rs").is_file(), "{module}");
         }

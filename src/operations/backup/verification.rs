@@ -22,9 +22,9 @@ use kavka_copying::outcomes::{Message, Outcome};
 use kavka_copying::{CopyResult, refuse};
 use kavka_shell::units::{bytes, counted};
 
-/// The catalogs in memory have so many bytes, and so have the other documents.
+/// The limit on the bytes of the catalogs in memory. The other documents share a second limit of this size.
 const DOCUMENT_BYTES: usize = 8 << 20;
-/// Faults are printed after so many checkpoints.
+/// The checkpoints are checked in rounds of this size, and the faults are printed after each round.
 const CHECKPOINTS_IN_A_ROUND: usize = 1024;
 
 struct Verification<'a> {
@@ -115,6 +115,8 @@ impl Verification<'_> {
             let before = std::iter::once(checked_to).chain(numbers.iter().copied().map(Some));
             let checks = stream::iter(numbers.iter().zip(before)).map(|(number, to)| self.check(*number, to));
             let checks: Vec<_> = checks.buffered(REQUESTS_AT_ONCE).try_collect().await?;
+            // True once `oldest` has been read anew after these checks. Only then can a gap or a fault be
+            // told from a checkpoint that has expired meanwhile.
             let mut knows_oldest = false;
             for mut check in checks {
                 let number = check.number;
@@ -125,6 +127,8 @@ impl Verification<'_> {
                 if !knows_oldest && (number > expected || !faults.is_empty()) {
                     (oldest, knows_oldest) = (Box::pin(backup.timeline()).await?.newest.oldest, true);
                 }
+                // The checkpoints from this number up to just before `number` have not expired, yet are
+                // absent.
                 let first_lacking = std::mem::replace(&mut expected, number + 1).max(oldest);
                 if number < oldest {
                     // What an expired time lacks is no fault.
@@ -176,7 +180,8 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Counts the object if it is yet to be read.
+    /// Returns whether this check must read the object, and if so counts its bytes. An object that is left to
+    /// an earlier checkpoint is not read.
     fn takes(&self, object: &Object) -> bool {
         let run = self.run;
         if object

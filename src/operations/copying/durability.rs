@@ -1,4 +1,5 @@
-//! Decides what keeps a copy as safely as its source, and names the topics that are kept less safely.
+//! Chooses the `min.insync.replicas` of a copy, and names the topics whose copies have fewer replicas or a
+//! lower minimum than their source.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use kavka_concepts::{ConfigResource, ConfigResourceType};
 
 pub const MIN_ISR: &str = "min.insync.replicas";
 
-/// What is not known is not compared.
+/// A topic's replication factor and `min.insync.replicas`. `None` means unknown, and never counts as a drop.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Durability {
     pub replicas: Option<i64>,
@@ -23,8 +24,9 @@ impl Durability {
         Some(self.min_isr?.min(self.replicas.unwrap_or(i64::MAX)))
     }
 
-    /// The `min.insync.replicas` that a copy of this topic needs, unless 1 will do. A copy with fewer
-    /// `replicas` must still be able to spare one, or each restart would stop its producers.
+    /// The source's effective `min.insync.replicas`, for a copy with that many `replicas`. Returns `None` if
+    /// the minimum is unknown or 1. It also does if the copy has fewer replicas than the source and could not
+    /// spare one under that minimum, because each restart of a broker would then stop its producers.
     pub fn min_isr_for(self, replicas: Option<i64>) -> Option<i64> {
         let fits = |min: i64| replicas.is_none_or(|count| count > min || Some(count) >= self.replicas);
         self.effective_min_isr().filter(|min| *min > 1 && fits(*min))

@@ -2,7 +2,7 @@
 //! reads them from a *source*, which may be any Kafka, or writes them to a *destination*, which is kavka.
 //!
 //! ```text
-//! command_line, metrics   the flags and the output of the commands; the port for Prometheus
+//! command_line, metrics   the flags of the commands and what they print; the port for Prometheus
 //! selection               which topics and groups are copied (pure)
 //! completeness            decides for all commands whether something is missing (pure)
 //! following/              follows the partitions of a source, for a mirror or a backup
@@ -19,8 +19,13 @@
 //! error, sentences        why a step has failed; lists of names for the user (pure)
 //! ```
 //!
-//! `concepts/copy_append.rs` defines the mark, the copy append and its ticket. A group's *position* is its
-//! committed offset, or a share group's start offset. A *filler* is a batch without records, which stands for
+//! The state is what mirrors, backups and restores remember in a compacted topic, which a mirror keeps at its
+//! destination. The *mark* is a `max.message.bytes` too small for any batch, which keeps producers out of a
+//! copy. `concepts/copy_append.rs` explains the mark, the copy append and its ticket.
+//!
+//! A group's *position* is its committed offset, or a share group's start offset. Its *output* is what its
+//! application writes: if that reads `orders` and writes `invoices`, a position in `orders` must not be
+//! copied before the invoices for the earlier orders. A *filler* is a batch without records, which stands for
 //! an offset that the source does not have.
 //!
 //! Everything runs on one thread, and waits only through tokio, so the simulation runs it unchanged.

@@ -1,8 +1,9 @@
-//! Keeps the state current, and changes it.
+//! Reads and changes the state that mirrors, backups and restores keep in `STATE_TOPIC`.
 //!
 //! The state's topic is marked, and each change is a copy append at the end up to which the writer has read.
 //! So no change rests on an old state, and a promotion can write beside a running copier. Transactions could
-//! not do that, since each would fence the other. It also keeps out all who may merely write to topics.
+//! not do that, since each writer would fence the other. The mark also keeps users who may merely write to
+//! topics from changing the state.
 
 use std::cell::{Cell, OnceCell, Ref, RefCell};
 use std::sync::Arc;
@@ -38,7 +39,7 @@ pub struct Store {
     clock: Arc<dyn Clock>,
     state: RefCell<State>,
     home: Cell<Option<Home>>,
-    /// The highest that the state has been read under.
+    /// The highest leader epoch of the state's partition that any read has seen. It exposes a deposed leader.
     leader_epoch: Cell<i32>,
     /// In a copier, the mirror's name and the owner that the state must show.
     owner: OnceCell<(String, u64)>,
@@ -74,6 +75,8 @@ impl Store {
         self.state.borrow()
     }
 
+    /// The default number of replicas for new copies: that of the state's topic, but at most the usual 3. The
+    /// topic has more only if one command was told so, which must not raise the default of the others.
     pub fn replication_factor(&self) -> Option<i16> {
         Some(self.home.get()?.replicas.min(3) as i16)
     }

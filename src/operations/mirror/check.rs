@@ -29,7 +29,7 @@ use kavka_protocol::messages::DescribeClusterRequest;
 use kavka_record::Batches;
 use kavka_shell::units::{bytes, counted, duration, listed};
 
-/// The source of a config that is set on its topic.
+/// The `config_source` by which DescribeConfigs tells that a config is set on the topic itself.
 const SET_ON_TOPIC: i8 = 1;
 /// The bit of Alter among a user's authorized operations.
 const MAY_ALTER: i32 = 1 << 7;
@@ -419,7 +419,8 @@ impl Mirror {
         }))
     }
 
-    /// Improves the guessed sizes, and says so if what is still to be copied does not fit the destination.
+    /// Improves the guessed sizes. Returns a warning if what is still to be copied does not fit the
+    /// destination.
     async fn measure(&self, survey: &Survey, sizes: &mut BTreeMap<String, Size>) -> Option<String> {
         // Not every user may ask for the sizes on disk, and they leave out tiered records.
         let on_disk = topic_sizes(&self.source, &survey.source).await;
@@ -452,7 +453,8 @@ impl Mirror {
         }
         let rate = ((read as f64 / began.elapsed().as_secs_f64()) as u64)
             .clamp(1, self.settings.bytes_per_second.unwrap_or(u64::MAX));
-        let time = Duration::from_secs(total.div_ceil(rate));
+        // A sample that has read nothing says nothing of the time, so it must not make an obstacle.
+        let time = Duration::from_secs(if read == 0 { 0 } else { total.div_ceil(rate) });
         match read {
             0 => self.say(format!("They hold about {}.", bytes(total))),
             _ => self.say(format!(
@@ -464,6 +466,9 @@ impl Mirror {
             )),
         }
         for (name, size) in sizes {
+            // A copy stops when it is behind for half of `delete.retention.ms`, so less than 2 times the
+            // guess is an obstacle. The guess is rough, so less than 4 times gets a note. Even a quick copy
+            // can fall behind, so for the note the guess counts as at least 30 seconds.
             if let Some(ms) = size
                 .tombstones_ms
                 .filter(|ms| (*ms as u128) < 4 * time.as_millis().max(30_000))

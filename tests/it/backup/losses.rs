@@ -365,6 +365,10 @@ fn group_that_a_later_run_chooses_does_not_pass_the_damaged_topic() {
             &["groups on orders were not set back", "records of output"],
         );
     }
+    // The run that sets back one group leaves another where an earlier run has put it.
+    let node = Node::start(&[]);
+    backup.expect(&node, "restore --topics orders --groups shop", 0, &[]);
+    backup.expect(&node, "restore", 1, &["groups on orders were not set back"]);
 }
 
 #[test]

@@ -90,14 +90,14 @@ impl Link {
                     continue;
                 }
                 shipment = shipments.recv() => shipment,
-                () = sleep_until(deadline), if is_waiting => return Err(ClientError::TimedOut.into()),
+                () = sleep_until(deadline), if is_waiting => return Err(ClientError::TimedOut),
                 () = sleep_until(confirm_at), if must_confirm => {
                     self.drain(&mut session).await?;
                     continue;
                 }
             };
             let Some(shipment) = shipment else {
-                return Ok(self.drain(&mut session).await?);
+                return self.drain(&mut session).await;
             };
             let was_closed_while_idle = !is_waiting && !session.pipeline.is_usable();
             // A connection needs renewal when its SASL session ends or the broker's host name has a new

@@ -1,4 +1,4 @@
-//! The errors of the log layer. Only `api/error_map.rs` turns them into error codes.
+//! The errors of the log layer. Only `replica/error_map.rs` turns them into error codes.
 //!
 //! Clients see many of these texts, which is why they follow Kafka's word for word.
 

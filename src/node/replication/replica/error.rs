@@ -1,6 +1,6 @@
 //! The errors of hosted partitions, and their Kafka error codes.
 //!
-//! Errors of the log get their codes from `api::error_map` or from the coordinators, because the code depends
+//! Errors of the log get their codes from `error_map` or from the coordinators, because the code depends
 //! on the request.
 
 use thiserror::Error;

@@ -33,7 +33,6 @@
 //! request, topics_in_creation   the decoding of a frame; the topics that are being created on first use
 //! refused, listener_use         what the node has refused; the listeners at which no client works
 //! unsent                        the records that a share fetch has acquired, until its answer is written
-//! error_map                     the error codes for the errors of lower layers
 //! request_error                 why a connection is closed
 //! ```
 

@@ -8,15 +8,17 @@
 //!
 //! ```text
 //! extent      old report  fate         last copies  changed ACLs and schemas are believed if
-//! Limited     not asked   SeemsIntact  no           it has its id, and a sample log if there is any
+//! Limited     not asked   SeemsIntact  no           the cluster has its old id and one of the `SampleLogs`
 //! MaybeTotal  found       Damaged      no           a topic that is not chosen still has an old record
 //! Total       found       Emptied      yes          a topic that is not chosen still has an old record
-//! either      not found   Wiped        yes          never
+//! MaybeTotal  not found   Wiped        yes          never
+//! Total       not found   Wiped        yes          never
 //! ```
 //!
-//! Even a cluster that seems intact must give that proof after the ACLs and schemas were read, because the
-//! survey may notice a loss only later. Without the proof the checkpoint keeps the ACLs of the one before,
-//! and its schemas can only be added to.
+//! If no topic has had records, there are no sample logs, and the id is enough. Even a cluster that seems
+//! intact must give the proof of the last column after the ACLs and schemas were read, because the survey may
+//! notice a loss only later. Without the proof the checkpoint keeps the ACLs of the one before, and its
+//! schemas can only be added to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,9 +38,10 @@ pub(super) type Document = CopyResult<Option<String>>;
 /// How much the cluster has lost of the chosen topics that had records.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Extent {
-    /// None is deleted or has diverged in this checkpoint, or an old one is unharmed.
+    /// No such topic is deleted or has diverged in this checkpoint, or at least one old topic is unharmed.
     Limited,
-    /// The only topic was deleted, or each topic has lost records. That happens to living clusters too.
+    /// Any loss that is neither `Limited` nor `Total`, as when the only topic was deleted, or each topic has
+    /// diverged. That happens to living clusters too.
     MaybeTotal,
     /// No old topic is unharmed, one is deleted, and several have ended since the complete time.
     Total,
@@ -113,6 +116,8 @@ impl Recorder<'_> {
             .filter(|it| Some(it.at_ms) > ledger.complete_ms);
         let recent = BTreeSet::from_iter(recent.map(|it| &it.topic));
         for (name, Topic { manifest, course, .. }) in &ledger.topics {
+            // A topic of the last checkpoint is old if its first copy is done, or if an earlier generation
+            // stands in for it, or if the backup has no complete time yet, so that no first copy can be done.
             let is_old = catalog.topics.get(name).is_some_and(|entry| {
                 manifest.first_bytes.is_some() || entry.previous.is_some() || ledger.complete_ms.is_none()
             });

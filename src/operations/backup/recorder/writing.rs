@@ -1,23 +1,26 @@
-//! Uploads the drafts, and writes a checkpoint last of all that it needs.
+//! Uploads the drafts and writes the checkpoints, each after all the objects that it needs.
 //!
-//! Between checkpoints the writer uploads the drafts that are ready. On an `Occasion`, the next checkpoint
-//! goes through these states, while the other jobs go on changing the ledger whenever a step waits.
+//! Between checkpoints the writer uploads the ready drafts. On an `Occasion`, it takes these steps.
+//! The other jobs go on changing the ledger whenever a step awaits.
 //!
 //! ```text
-//! state      step                    next state  why it comes here
-//! due        forget_undone_endings   due         It waits, and an undone ending must not count as a loss.
-//! due        take_snapshot           frozen      It never waits, so times, ends and drafts fit together.
-//! frozen     write_topics            recorded    After a wait, the ready drafts could have later records.
-//! recorded   guard_last_copies       judged      It asks the cluster, and the next step needs its fate.
-//! judged     write_schemas_and_acls  furnished   The records may need the newest schemas.
-//! furnished  note_lacks              furnished   What the step before could not read is lacking too.
-//! furnished  write_catalog           prepared    It names the manifests, the endings and the lacks.
-//! prepared   commit                  stored      Only now is all in the store that a restore needs.
+//! step                    why it comes here
+//! forget_undone_endings   It awaits, and an undone ending must not count as a loss in the snapshot.
+//! take_snapshot           It never awaits, so times, ends and drafts fit together.
+//! write_topics            After an await, the ready drafts could have later records than the snapshot.
+//! guard_last_copies       It asks the cluster, and the next step needs the cluster's fate.
+//! write_schemas_and_acls  The records may need the newest schemas.
+//! note_lacks              What the step before could not read is lacking too.
+//! write_catalog           The catalog names the manifests, the endings and the lacks.
+//! commit                  Only now is all in the store that a restore needs.
 //! ```
 //!
+//! An ending is undone when its topic is restored into the cluster, or is chosen and backed up again.
+//!
 //! What the cluster or the registry does not tell stays as in the last checkpoint. A write is repeated while
-//! the store is unavailable, and any other failure of it ends the process. So no step is ever given up or
-//! undone, and each object is either part of the very checkpoint for which it was written, or of none.
+//! the store is unavailable, until a single backup loses its patience. A write that fails for good ends the
+//! process. So the writer never goes on past a failed write, and each object is either part of the very
+//! checkpoint for which it was written, or of none.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -50,8 +53,9 @@ pub(super) struct Writer<'a> {
     recorder: &'a Recorder<'a>,
     /// The number of the next checkpoint.
     number: u64,
-    /// That of the last checkpoint, and the id of each of its topics.
+    /// The catalog of the last checkpoint, which the steps turn into that of the next.
     catalog: Catalog,
+    /// The id of each topic in `catalog`.
     ids: BTreeMap<String, Option<String>>,
     /// What is uploaded of each generation, by its folder.
     pieces: BTreeMap<String, Vec<Piece>>,
@@ -480,7 +484,8 @@ impl<'a> Writer<'a> {
         let _ = self.recorder.unless_stopping(Box::pin(undoing)).await;
     }
 
-    /// It also notes the endings and the peaks in the catalog, and makes all drafts ready.
+    /// It also makes all drafts ready, and notes the endings and the peaks in the catalog. A peak names the
+    /// last checkpoint before a topic lost most of its records at once.
     fn take_snapshot(&mut self, last: Option<&Checkpoint>) -> Snapshot {
         let (recorder, guards_expiry) = (self.recorder, !self.recorder.settings.forces_expiry);
         let at_ms = self.time_after(last);

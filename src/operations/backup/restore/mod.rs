@@ -36,7 +36,7 @@ use crate::acls::AclPlan;
 use crate::format::{Checkpoint, Manifest};
 use crate::schemas::SchemaPlan;
 use kavka_cluster_client::Cluster;
-use kavka_cluster_client::mirror_state::{RestoreEntry, RestorePhase};
+use kavka_cluster_client::mirror_state::{Change, RestoreEntry, RestorePhase, State};
 use kavka_concepts::TopicPartition;
 use kavka_copying::completeness::{Judgement, OnLoss};
 use kavka_copying::destination::{Destination, Failures};
@@ -303,6 +303,16 @@ impl Restore<'_> {
         }
         verdict
     }
+}
+
+/// Lets `change` work on the entries that the state has for these very topics.
+fn changed(state: &State, targets: &[&Target], change: impl Fn(&mut RestoreEntry)) -> Vec<Change> {
+    let changes = targets.iter().filter_map(|Target { name, entry, .. }| {
+        let mut found = state.restores.get(name).filter(|it| it.id == entry.id)?.clone();
+        change(&mut found);
+        Some(Change::put(name, &found))
+    });
+    changes.collect()
 }
 
 /// A topic can lack its leader or its replicas for as long as one broker is down, while the others work.

@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::shortfalls::Lacks;
-use super::{Restore, Target};
+use super::{Restore, Target, changed};
 use crate::format::Checkpoint;
-use kavka_cluster_client::mirror_state::RestorePhase;
+use kavka_cluster_client::mirror_state::{RestorePhase, State};
 use kavka_copying::completeness::{Kind, Part};
 use kavka_copying::destination::may_pass;
 use kavka_copying::outcomes::{Level, Outcome};
@@ -35,8 +35,9 @@ fn standing(phase: RestorePhase, has: Option<&(i64, String)>, last: i64) -> (Fou
 }
 
 /// Returns the positions that need attention. What a group has on a read-only topic is replaced in any case.
-fn survey_of(targets: &[Target], lacks: &Lacks, here: &PositionsRead) -> Survey {
-    let mut survey = Survey::new();
+/// It also returns the open topics on which a group stays beyond the records that this run lacks.
+fn survey_of(targets: &[Target], lacks: &Lacks, here: &PositionsRead) -> (Survey, BTreeSet<String>) {
+    let (mut survey, mut passed) = (Survey::new(), BTreeSet::new());
     for target in targets {
         let starts = target.manifest.starts();
         for (group, positions) in target.manifest.positions(&target.name) {
@@ -64,24 +65,30 @@ fn survey_of(targets: &[Target], lacks: &Lacks, here: &PositionsRead) -> Survey 
                         .or_default()
                         .partitions
                         .insert(name, facts);
+                } else if matches!(facts.found, Found::Copied(offset, _) if offset > facts.goal().0)
+                    && lacks.concern(target)
+                {
+                    passed.insert(target.name.clone());
                 }
             }
         }
     }
-    survey
+    (survey, passed)
 }
 
 impl Restore<'_> {
     /// A group that fails holds up no other. Returns true if none has.
     pub(super) async fn hand_over(&self, taken: &Checkpoint, targets: &mut Vec<Target>) -> CopyResult<bool> {
         let lacks = Box::pin(self.find_lacks(taken, targets)).await?;
-        let mut survey = survey_of(targets, &lacks, &self.read_groups(targets).await?);
+        let (mut survey, passed) = survey_of(targets, &lacks, &self.read_groups(targets).await?);
         self.read_open_logs(&mut survey).await?;
         self.drop_unfinished(targets);
+        self.reopen(targets, &survey).await?;
         let names = survey.values().flat_map(|it| it.partitions.keys());
         let attended = BTreeSet::from_iter(names.map(|it| it.topic.to_string()));
         self.store_lacks(targets, &lacks, &attended).await?;
-        self.tell_of_lacks(taken, targets, &lacks, &attended);
+        self.tell_of_lacks(targets, &lacks, &attended);
+        self.warn_of_groups_not_set_back(taken, targets, &passed);
         let (plan, mut named) = (Plan::new(survey), None);
         plan.late_commits()
             .into_iter()
@@ -112,6 +119,23 @@ impl Restore<'_> {
                 .add(Kind::Missing, Part::Groups, outcome);
         }
         Ok(unset.is_empty())
+    }
+
+    /// A topic is finished only while the chosen groups have offsets on it. So one that gets a new group is
+    /// in the phase `Opening` again, and a run that follows a failure keeps to this checkpoint.
+    async fn reopen(&self, targets: &mut [Target], survey: &Survey) -> CopyResult {
+        let all = survey.values().flat_map(|it| &it.partitions);
+        let due = all.filter(|(_, it)| matches!(it.progress, Progress::Due(_)));
+        let due = BTreeSet::from_iter(due.map(|(name, _)| &*name.topic));
+        let mut reopened = Vec::new();
+        for target in targets {
+            if target.entry.phase == RestorePhase::Done && due.contains(&*target.name) {
+                target.entry.phase = RestorePhase::Opening;
+                reopened.push(&*target);
+            }
+        }
+        let reopen = |state: &State| Ok(changed(state, &reopened, |it| it.phase = RestorePhase::Opening));
+        self.store.update(&reopen).await
     }
 
     /// Reads the groups on the open topics. One counts as unreadable only after the time of a fail-over.

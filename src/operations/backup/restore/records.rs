@@ -34,6 +34,8 @@ struct Filling<'a> {
     /// The end of each log, as far as that is known.
     ends: Vec<Cell<i64>>,
     bytes: Cell<u64>,
+    /// True if earlier runs have finished all topics of this one.
+    are_all_done: bool,
     knows_earlier_gaps: Cell<bool>,
     /// When it began to fail.
     failing_since: Cell<Option<Instant>>,
@@ -43,17 +45,15 @@ impl Restore<'_> {
     /// A topic that fails holds up no other.
     pub(super) async fn copy(&self, checkpoint: &Checkpoint, targets: &[Target]) -> CopyResult {
         // The gaps of a topic that an earlier run has filled also hold back the positions of this run.
-        let has_groups = targets.len() > 1 && targets.iter().any(|it| !it.manifest.groups.is_empty());
-        let seeks_gaps = has_groups || targets.iter().any(|it| it.entry.phase != RestorePhase::Done);
-        let needed = targets
-            .iter()
-            .filter(|it| it.is_copying() || (seeks_gaps && it.entry.has_gaps));
+        let needed = targets.iter().filter(|it| it.is_copying() || it.entry.has_gaps);
+        let are_all_done = targets.iter().all(|it| it.entry.phase == RestorePhase::Done);
         let fillings = Vec::from_iter(needed.map(|target| Filling {
             restore: self,
             checkpoint,
             target,
             ends: target.manifest.starts().into_iter().map(Cell::new).collect(),
             bytes: Cell::new(0),
+            are_all_done,
             knows_earlier_gaps: Cell::new(false),
             failing_since: Cell::new(None),
         }));
@@ -176,7 +176,12 @@ impl Filling<'_> {
         let is_passed = |span: &Span| {
             span.start.max(manifest.partitions[span.partition].start) < self.ends[span.partition].get()
         };
-        let is_read = |piece: &Piece| piece.spans.iter().any(is_passed);
+        let indexes = 0..manifest.partitions.len();
+        let first_gap = |index| Some((index, self.first_gap(&self.restore.store.state(), index)?));
+        let gaps = Vec::from_iter(indexes.filter_map(first_gap));
+        // A run that copies nothing need not read a whole topic again, unless 0.2.0 has stored no gaps.
+        let seeks_damage = !self.are_all_done || gaps.is_empty();
+        let is_read = |piece: &Piece| seeks_damage && piece.spans.iter().any(is_passed);
         let mut walk = Walk::new(backup, manifest, manifest.starts(), &is_read);
         while let Some(step) = walk.next().await? {
             if let Err(damage) = step.copies {
@@ -189,10 +194,7 @@ impl Filling<'_> {
             }
         }
         // An object that was repaired since has left its gap too.
-        let state = self.restore.store.state();
-        let gaps =
-            (0..manifest.partitions.len()).filter_map(|index| Some((index, self.first_gap(&state, index)?)));
-        self.restore.note_shortfall(self.target, gaps);
+        self.restore.note_shortfall(self.target, gaps.into_iter());
         self.knows_earlier_gaps.set(true);
         Ok(())
     }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use super::{Restore, Target};
+use super::{Restore, Target, changed};
 use crate::format::{Catalog, Checkpoint, Manifest, sha256};
 use kavka_cluster_client::mirror_state::{Change, LackEntry, RestorePhase, State};
 use kavka_concepts::TopicPartition;
@@ -52,7 +52,7 @@ pub(super) struct Lacks {
 
 impl Lacks {
     /// A group's position is not set back for the topic that it is on.
-    fn concern(&self, target: &Target) -> bool {
+    pub fn concern(&self, target: &Target) -> bool {
         self.topics.iter().any(|it| *it != target.entry.original)
     }
 
@@ -192,24 +192,14 @@ impl Restore<'_> {
         let topics = lacks.topics.clone();
         let (key, lack) = (sha256(topics.join(",").as_bytes()), LackEntry { topics });
         let note = |state: &State| {
-            let changes = affected.iter().filter_map(|target| {
-                let found = state.restores.get(&target.name);
-                let mut entry = found.filter(|it| it.id == target.entry.id)?.clone();
-                entry.lacks.insert(key.clone());
-                Some(Change::put(&target.name, &entry))
-            });
-            Ok(changes.chain([Change::put(&key, &lack)]).collect())
+            let mut changes = changed(state, &affected, |it| _ = it.lacks.insert(key.clone()));
+            changes.push(Change::put(&key, &lack));
+            Ok(changes)
         };
         self.store.update(&note).await
     }
 
-    pub(super) fn tell_of_lacks(
-        &self,
-        taken: &Checkpoint,
-        targets: &[Target],
-        lacks: &Lacks,
-        attended: &BTreeSet<String>,
-    ) {
+    pub(super) fn tell_of_lacks(&self, targets: &[Target], lacks: &Lacks, attended: &BTreeSet<String>) {
         let warn = |outcome| self.backup.remark(Level::Warning.of(outcome));
         let is_accepted = self.settings.on_loss == OnLoss::Accept;
         if targets
@@ -227,15 +217,16 @@ impl Restore<'_> {
         if !topics.is_empty() {
             warn(Outcome::SetBackForEarlierRun { topics });
         }
-        if !is_accepted {
-            self.groups_not_set_back(taken, targets)
-                .into_iter()
-                .for_each(warn);
-        }
     }
 
     /// A topic is not set back for another that was chosen only in an earlier or a later run.
-    fn groups_not_set_back(&self, taken: &Checkpoint, targets: &[Target]) -> Option<Outcome> {
+    /// Nor is a group whose offset on an open topic has `passed` the lacking records.
+    pub(super) fn warn_of_groups_not_set_back(
+        &self,
+        taken: &Checkpoint,
+        targets: &[Target],
+        passed: &BTreeSet<String>,
+    ) {
         let (state, mut is_whole) = (self.store.state(), BTreeMap::<_, bool>::new());
         let entries = state.restores.values();
         for it in entries.filter(|it| it.backup == self.backup.url && it.at_ms == taken.at_ms) {
@@ -251,16 +242,17 @@ impl Restore<'_> {
         let exposed = targets.iter().filter(|target| {
             let entry = state.restores.get(&target.name);
             !target.manifest.groups.is_empty()
-                && entry.is_some_and(|it| it.lacks.is_empty())
+                && (passed.contains(&target.name) || entry.is_some_and(|it| it.lacks.is_empty()))
                 && is_whole
                     .iter()
                     .any(|(topic, is_whole)| !is_whole && *topic != target.entry.original)
         });
         let exposed = Vec::from_iter(exposed.map(|it| it.name.clone()));
         is_whole.retain(|_, is_whole| !*is_whole);
-        (!exposed.is_empty()).then(|| Outcome::NotSetBack {
-            exposed: some_of(exposed),
-            topics: some_of(is_whole.into_keys()),
-        })
+        if !exposed.is_empty() && self.settings.on_loss != OnLoss::Accept {
+            let (exposed, topics) = (some_of(exposed), some_of(is_whole.into_keys()));
+            self.backup
+                .remark(Level::Warning.of(Outcome::NotSetBack { exposed, topics }));
+        }
     }
 }

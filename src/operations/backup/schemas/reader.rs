@@ -4,21 +4,25 @@
 //! the reader remembers how fresh its copy of each subject is. A new process wants them all.
 //!
 //! ```text
-//! state      event                                                         next state
-//! Current    records have arrived that may use the subject, the highest    Suspect
-//!            id may have risen, a reference names a version that it
-//!            lacks, or it is unlisted or was hidden
-//! Current,   a new id belongs to it, there are too many new ids to ask,    Wanted
-//! Suspect    or it has its turn, which finds changes of its config
-//! Suspect    the registry has the same numbers of versions, or none        Current
-//! Refused    the registry answers                                          Wanted
-//! any        it is fetched with all its versions                           Current
-//! any        the registry refuses to show it                               Refused
-//! ```
+//! state             event                                                          next state
+//! Current           records have arrived that may use the subject                  Suspect
+//! Current           the highest id of its context may have risen                   Suspect
+//! Current           a reference names a version that the copy lacks                Suspect
+//! Current           the registry does not list it, but it may still exist          Suspect
+//! Current           the registry lists it again after it was hidden                Suspect
+//! Current, Suspect  a new id belongs to it                                         Wanted
+//! Current, Suspect  its context has too many new ids to ask for each               Wanted
+//! Current, Suspect  it has its turn to be fetched, which finds a changed config    Wanted
+//! Suspect           the registry has the same versions, and the same are deleted   Current
+//! Suspect           the registry has no version of it                              Current
+//! Refused           the registry answers                                           Wanted
+//! any               it is fetched with all its versions                            Current
+//! any               the registry refuses to show it                                Refused
 //!
-//! Each reading asks for all subjects but the current ones. It keeps those that are named after a chosen
-//! topic or after none, and those that they refer to. A subject that the registry no longer lists is asked
-//! for by name, and the document has two flags that tell a restore what came of such requests:
+//! Each reading asks for all subjects but the current ones. The document keeps the subjects of the chosen
+//! topics (such as `orders-value`), the shared subjects, whose names belong to no topic, and all subjects
+//! that these refer to. A subject that the registry no longer lists is asked for by name, and the document
+//! has two flags that tell a restore what came of such requests:
 //!
 //! ```text
 //! the registry                 the subject in the document
@@ -44,7 +48,8 @@ use kavka_registry::copying::context_and_name;
 
 const SUBJECTS_IN_TURN: usize = 20;
 const NEW_IDS_MAX: u32 = 200;
-/// Those who delete a topic often delete its subjects first, and its last checkpoint needs them.
+/// Those who delete a topic often delete its subjects first, and its last checkpoint needs them. So a subject
+/// stays this long after it was last listed. That time is not stored, so a restart ends the grace.
 const GRACE_SECONDS: u32 = 300;
 
 #[derive(Default)]
@@ -62,8 +67,8 @@ pub(crate) struct SchemaReader {
     manifests: BTreeMap<String, Object>,
     /// They name what the registry did not show at the last reading.
     notes: Vec<String>,
-    /// The subjects of which nothing shows that they exist. A request for one may be forbidden for that very
-    /// reason, which is then no refusal.
+    /// The subjects that may not exist: their names are guessed, or they are no longer listed. A registry may
+    /// forbid a request for an unknown subject, so for these a forbidden request does not count as `Refused`.
     guessed: BTreeSet<String>,
 }
 
@@ -76,7 +81,7 @@ enum Freshness {
     Refused,
     /// Nothing hints at a change.
     Current { fetched: Instant },
-    /// It is fetched only if the numbers of its versions differ from the registry's.
+    /// It is fetched only if the registry has other version numbers, or other versions are deleted there.
     Suspect { fetched: Instant },
 }
 
@@ -340,7 +345,10 @@ impl SchemaReader {
             if told.is_some() && told == last {
                 continue;
             }
-            // A version that was deleted for good and registered anew has its old number, but a new id.
+            // The ids after `first` are asked for. If the registry has told its highest id now and before,
+            // `first` is the earlier answer, even if the document has a higher id. Otherwise it is the
+            // highest id known. Only the id reveals a version that was deleted for good and registered anew
+            // under its old number.
             let first = told.and(last).unwrap_or(known.max(last.unwrap_or(0)));
             let end = told.unwrap_or(first.saturating_add(10));
             let are_too_many = end.checked_sub(first).is_none_or(|count| count > NEW_IDS_MAX);

@@ -1,18 +1,22 @@
 //! Decides which offsets a promotion or a restore commits, in a first run and in every later one. Pure.
 //!
-//! The target of a group on a partition is its last position. While another topic lacks records, it is an
-//! earlier one. Each run computes it anew, within the log, and compares it with what the group has:
+//! A group's goal on a partition is its last position. While a topic that may hold its output lacks records,
+//! the goal is an earlier position. The target is the goal, moved into the log if it lies outside. Each run
+//! computes both anew, and compares the target with what the group has:
 //!
-//! | the group has | on a sealed log | on an open log |
-//! | --- | --- | --- |
-//! | nothing | Commit the target. | Commit the target. |
-//! | kavka's offset | Commit the target, if it differs. | The same, unless the group has started from it. |
-//! | its own offset | Name it if it is further; otherwise commit. | Keep it, and name it once if it is further. |
-//! | an unknown offset | Name the group, and say if it may be ahead. | The same. |
+//! | the group has | what happens |
+//! | --- | --- |
+//! | nothing | The target is committed. |
+//! | kavka's offset | Likewise. But a started group keeps a higher one from which it was allowed to start. |
+//! | its own offset, on a sealed log | It stays if it lies between the target and the log's end. |
+//! | its own offset, on an open log | It stays. |
+//! | an offset that cannot be read | The run reports the group, and whether it may be ahead. |
 //!
-//! A position that is settled belongs to the destination's users, who may change or delete it. A run looks at
-//! it again only if its target has changed.
+//! An own offset that stays is reported once if it may have skipped records. When a group has had its last
+//! position, that belongs to the destination's users, who may change or delete it. A run looks at it again
+//! only if the goal has changed.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -67,7 +71,7 @@ pub enum Unreached {
 /// What it means that a group has not got its targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Risk {
-    /// It has earlier offsets or none, which is noticed when it starts.
+    /// It has earlier offsets, and processes records again, or none, which `kavka status` shows.
     Behind,
     /// It must be set back unless it has started, and nobody knows whether it has.
     Unchecked,
@@ -103,6 +107,10 @@ impl Facts {
         earlier.unwrap_or(&self.last)
     }
 
+    pub fn is_set_back(&self) -> bool {
+        self.goal().0 < self.last.0
+    }
+
     /// Below the log start, a consumer would jump to the end.
     pub fn target(&self) -> i64 {
         self.within_log(self.goal().0)
@@ -117,7 +125,12 @@ impl Facts {
     pub fn needs_attention(&self, sets_back: bool) -> bool {
         match self.progress {
             Progress::Sealed | Progress::Due(_) => true,
-            Progress::Settled(goal) => self.goal().0 > goal || (sets_back && self.goal().0 < goal),
+            Progress::Settled(goal) => match self.goal().0.cmp(&goal) {
+                Ordering::Less => sets_back,
+                // The log start may have passed a group that was set back.
+                Ordering::Equal => self.is_set_back(),
+                Ordering::Greater => true,
+            },
         }
     }
 
@@ -128,14 +141,17 @@ impl Facts {
         }
     }
 
-    fn step(&self, has_started: bool) -> Step {
-        let target = self.target();
-        // The group was allowed to start from any offset up to this. A later lack does not take that back.
-        let allowed = match self.progress {
-            Progress::Sealed => target,
-            Progress::Due(goal) => target.max(self.within_log(goal)),
+    /// The group was allowed to start from any offset up to this. A later lack does not take that back.
+    fn allowed(&self) -> i64 {
+        match self.progress {
+            Progress::Sealed => self.target(),
+            Progress::Due(goal) => self.target().max(self.within_log(goal)),
             Progress::Settled(_) => self.log.end,
-        };
+        }
+    }
+
+    fn step(&self, has_started: bool) -> Step {
+        let (target, allowed) = (self.target(), self.allowed());
         match &self.found {
             Found::Copied(offset, text) if *offset == target && (has_started || *text == self.goal().1) => {
                 Step::Confirm
@@ -171,9 +187,13 @@ impl Plan {
         groups.filter(|(_, commits)| !commits.is_empty()).collect()
     }
 
-    /// Names the groups that get offsets on a log that is open, if there are any.
+    /// Names the groups that get the offsets which an earlier run has left out, if there are any.
     pub fn late_commits(&self) -> Option<Outcome> {
-        let is_late = |(step, it): &(Step, Facts)| *step == Step::Commit && it.progress != Progress::Sealed;
+        let is_late = |(step, it): &(Step, Facts)| match it.progress {
+            Progress::Sealed => false,
+            Progress::Due(_) => *step == Step::Commit,
+            Progress::Settled(goal) => *step == Step::Commit && it.goal().0 > goal,
+        };
         let late = self.0.iter().filter(|(_, steps)| steps.values().any(is_late));
         let groups = some_of(late.map(|(group, _)| group.id.clone()));
         (!groups.is_empty()).then_some(Outcome::LateOffsets { groups })
@@ -185,7 +205,7 @@ impl Plan {
             steps.iter().filter_map(move |(name, (step, facts))| {
                 let is_new = *step == Step::Keep && !matches!(facts.progress, Progress::Settled(_));
                 match facts.found {
-                    Found::Own(own) if is_new && own > facts.target() => Some((group, name, own, facts)),
+                    Found::Own(own) if is_new && own > facts.allowed() => Some((group, name, own, facts)),
                     _ => None,
                 }
             })

@@ -96,12 +96,12 @@ fn later_lack_spares_only_a_group_that_was_allowed_to_start_and_has() {
 }
 
 #[test]
-fn settled_position_is_looked_at_only_if_its_goal_has_changed() {
+fn last_position_that_is_settled_is_looked_at_only_if_its_goal_has_changed() {
     let [placed, set_back] = [50, 0].map(|goal| facts(50, Progress::Settled(goal), Found::Nothing));
     let attention = |facts: Facts| [false, true].map(|sets_back| facts.needs_attention(sets_back));
     assert_eq!(attention(placed.clone()), [false, false]);
     assert_eq!(attention(lacking(placed)), [false, true]);
-    assert_eq!(attention(lacking(set_back.clone())), [false, false]);
+    assert_eq!(attention(lacking(set_back.clone())), [true, true]);
     assert_eq!(attention(set_back), [true, true]);
 }
 
@@ -117,6 +117,7 @@ fn group_that_cannot_be_set_is_ahead_only_beyond_its_target() {
         (sealed(unknown(None)), Risk::Behind),
         (sealed(unknown(Some(50))), Risk::Behind),
         (sealed(unknown(Some(60))), Risk::Ahead),
+        (facts(100, Progress::Sealed, unknown(Some(110))), Risk::Ahead),
         // The log start is as far back as a group can go.
         (lacking(sealed(unknown(Some(5)))), Risk::Behind),
         (lacking(sealed(unknown(Some(30)))), Risk::Ahead),
@@ -135,4 +136,10 @@ fn group_that_cannot_be_set_is_ahead_only_beyond_its_target() {
     ] {
         assert_eq!(risk(facts.clone()), Some(expected), "{facts:?}");
     }
+}
+
+#[test]
+fn group_that_was_set_back_follows_the_log_start() {
+    let at = |offset| lacking(facts(50, Progress::Settled(0), copied(offset)));
+    assert_eq!(commits(&plan(false, [at(2), at(5)])), [(0, 5)]);
 }

@@ -5,7 +5,7 @@
 //! new_topics    claims and creates the copy of a topic
 //! hidden_topics finds the topics that the source hides
 //! routes        follows the leaders of both sides
-//! appends       writes what `following/` has fetched
+//! appends       writes what `copying/following/` has fetched
 //! admission     prepares a partition for its appends
 //! positions     publishes the positions of groups, and lets the log starts rise
 //! barriers      reads the log ends for which the positions wait

@@ -1,7 +1,8 @@
 //! Creates the copies of new topics.
 //!
-//! A topic is claimed in the state before it is created with the mark. So a topic of somebody else's is never
-//! adopted, whenever the copier dies.
+//! A topic is first claimed in the state, and then created with the mark. The copier may die in between or
+//! afterwards, so it accepts a topic that exists already, but only if that topic is both claimed and marked.
+//! So it never adopts a topic of somebody else's.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +24,8 @@ use kavka_copying::{At, CopyResult, SIDE_BY_SIDE, refuse};
 use kavka_protocol::ErrorCode;
 
 impl Copier<'_> {
+    /// Claims the topics, creates their copies, and stores the ids of the copies. A topic that fails is put
+    /// into `left_out`, with the reason.
     pub(super) async fn begin(
         &self,
         names: &[&str],
@@ -32,6 +35,7 @@ impl Copier<'_> {
     ) -> CopyResult {
         let mirror = self.mirror;
         self.trust.check_cluster_id().await?;
+        // This returns `names` without the topics that a broker of the source turns out not to know.
         let names = &self.note_older_records(names, source).await?;
         let plans = Box::pin(mirror.plan_durability(names, [source, copy])).await?;
         let (mut wanted, mut claims) = (Vec::new(), Vec::new());
@@ -54,7 +58,7 @@ impl Copier<'_> {
                     claims.push((name.clone(), None, claim));
                     wanted.push((name, original, configs));
                 }
-                // If the topic still exists, the next look begins it.
+                // If the topic still exists, the copier's next pass over the source's topics begins it.
                 (Err(error), _) if error.is_unknown_topic() => {}
                 (Err(error), _) | (_, Err(error)) => drop(left_out.insert(name, error.to_string())),
             }

@@ -1,4 +1,7 @@
 //! Takes over the offsets that the groups have at the former source, when a mirror is turned round.
+//!
+//! The roles are swapped here: `self.destination` is the former source, `self.source` is the promoted
+//! cluster, and `upstream` is the state of the promoted cluster.
 
 use super::reversal::Claims;
 use crate::Mirror;
@@ -10,7 +13,8 @@ use kavka_copying::{At, CopyResult};
 use kavka_protocol::ErrorCode;
 
 impl Mirror {
-    /// The positions from before the cut-over are the mirror's to replace.
+    /// Returns the changes that store the groups' old offsets at the former source as this mirror's own
+    /// commits. Otherwise the groups would seem to have moved there, and the copier would not update them.
     pub(super) async fn adopt_positions(&self, claims: &Claims, upstream: &State) -> CopyResult<Vec<Change>> {
         let topics = TopicIds::from_iter(
             claims
@@ -35,13 +39,12 @@ impl Mirror {
         old.failed
             .retain(|_, error| error.code() != ErrorCode::GroupAuthorizationFailed);
         let old = old.whole().at_destination()?;
-        // A forced promotion may have left their output behind, so only what it has taken over is safe.
+        // After a forced promotion, the promoted cluster may lack output from before the old offsets. So the
+        // safe position is the one that the first mirror has stored. An `owed` position does not count: the
+        // group never got it at the promoted cluster, and may have begun elsewhere.
         let taken_over = |group: &Group, name: &TopicPartition| {
             let stored = stored_at(upstream, &promoted, group, name)?;
-            stored
-                .safe
-                .clone()
-                .filter(|_| !stored.is_due() && !stored.is_set_back())
+            stored.safe.clone().filter(|_| stored.owed.is_none())
         };
         Ok(positions::changes(
             &self.state(),

@@ -1,4 +1,4 @@
-//! Sees to the offsets that the mirror has committed, and that the source has deleted since.
+//! Deletes or reports the offsets that the mirror has committed, and that the source has deleted since.
 
 use futures_util::{StreamExt, stream};
 
@@ -32,6 +32,7 @@ impl Mirror {
                 continue;
             };
             let mut fate = "keeps";
+            // OffsetDelete does not work on a share group, whose own request deletes only whole topics.
             if here.loses_leftovers(&at_source) && !group.is_share_group {
                 outdated.push((group, names));
                 fate = "loses";
@@ -56,7 +57,7 @@ impl Mirror {
             judgement.add(
                 Kind::Missing,
                 Part::Groups,
-                format!("Some committed offsets could not be set. {error}"),
+                format!("Some committed offsets could not be deleted. {error}"),
             );
         }
         judgement

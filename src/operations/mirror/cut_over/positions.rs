@@ -1,7 +1,7 @@
 //! Gives the groups their positions at a promotion.
 //!
-//! It surveys the groups, and `kavka_copying::positions::plan` decides. The state gets each offset before it
-//! is committed, so that a later run knows it for kavka's, and learns afterwards that the group has it.
+//! It surveys the groups, and `kavka_copying::positions::plan` decides. Each offset is stored before it is
+//! committed, so that a later run knows it to be kavka's. A second write notes that the commit has succeeded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -18,6 +18,9 @@ use kavka_copying::positions::{GROUPS_AT_ONCE, Group, Positions, TopicIds};
 use kavka_copying::reading::{id_of, spans};
 use kavka_copying::sentences::some_of;
 use kavka_copying::{At, CopyError, CopyResult};
+
+/// The plan raises this position to the start of the log.
+const LOG_START: (i64, String) = (0, String::new());
 
 /// Where the last positions of the groups come from.
 #[derive(Clone, Copy)]
@@ -40,7 +43,7 @@ impl Basis<'_> {
     }
 }
 
-/// Fails if a group must not be started. No flag accepts that.
+/// Fails if a group is ahead of its target, or may be. No flag accepts that.
 pub(super) fn check_no_group_is_ahead(judgement: &Judgement) -> CopyResult {
     let with = |risk| {
         let ids = judgement.outcomes().filter_map(|it| match it {
@@ -59,7 +62,7 @@ pub(super) fn check_no_group_is_ahead(judgement: &Judgement) -> CopyResult {
 }
 
 impl Mirror {
-    /// Returns what it could not do.
+    /// Plans and commits the positions of the groups on these topics, and returns the problems.
     pub(super) async fn hand_over(&self, topics: &TopicIds, basis: Basis<'_>) -> CopyResult<Judgement> {
         let uncovered = match basis {
             Basis::Source(..) => Vec::new(),
@@ -67,6 +70,13 @@ impl Mirror {
         };
         let mut survey = self.last_positions(topics, basis, !uncovered.is_empty());
         let here = Box::pin(self.survey_groups(&mut survey, basis)).await?;
+        let mut affected = survey
+            .values()
+            .filter(|it| !it.has_started || matches!(basis, Basis::Safe(_)));
+        if affected.any(|it| it.partitions.values().any(Facts::is_set_back)) {
+            let topics = some_of(uncovered);
+            self.remark(Level::Warning.of(Outcome::SetBackForCopies { topics }));
+        }
         let plan = Plan::new(survey);
         let mut judgement = self.tell_of_plan(&plan, &here);
         self.store_steps(topics, basis, &plan, |_, step| Some(step))
@@ -79,11 +89,6 @@ impl Mirror {
         self.store_steps(topics, basis, &plan, confirm).await?;
         for unset in plan.unset_groups(&failures) {
             judgement.add(Kind::Missing, Part::Groups, Outcome::OffsetsNotSet(unset));
-        }
-        let mut stored = self.chosen_positions(topics).into_values().flatten();
-        if !uncovered.is_empty() && stored.any(|(_, it)| it.is_set_back()) {
-            let topics = some_of(uncovered);
-            self.remark(Level::Warning.of(Outcome::SetBackForCopies { topics }));
         }
         Ok(judgement)
     }
@@ -118,7 +123,7 @@ impl Mirror {
             }
             let facts = Facts {
                 last,
-                earlier: is_lacking.then(Default::default),
+                earlier: is_lacking.then_some(LOG_START),
                 progress,
                 log: 0..i64::MAX,
                 found: Found::Nothing,
@@ -139,7 +144,7 @@ impl Mirror {
         for (group, stored) in self.chosen_positions(topics) {
             for (name, it) in stored {
                 if let Basis::Safe(_) = basis {
-                    add(&group, name, it.safe.unwrap_or_default(), Progress::Sealed);
+                    add(&group, name, it.safe.unwrap_or(LOG_START), Progress::Sealed);
                 } else if let Some((last, progress)) = positions::progress(&it) {
                     add(&group, name, last, progress);
                 }
@@ -170,6 +175,8 @@ impl Mirror {
         let here = self
             .groups_here(&Vec::from_iter(survey.keys().cloned()), &all)
             .await;
+        // Another promotion may have committed what the groups have.
+        self.store.refresh().await?;
         let state = self.state();
         for (group, it) in survey {
             let found = here.group(group, &state, &all);
@@ -189,7 +196,7 @@ impl Mirror {
                         let committed =
                             stored_at(&state, &all, group, name).and_then(|it| it.offset.max(it.previous));
                         // A group that a reversal could not read still has its offset from before.
-                        let at_most = committed.or(reversal_end(&state, name)).min(Some(facts.log.end));
+                        let at_most = committed.or(reversal_end(&state, name).min(Some(facts.log.end)));
                         Found::Unknown { at_most, cause }
                     }
                 };

@@ -70,7 +70,7 @@ pub(crate) fn changes<T>(
 
 /// The group's last position on a topic that is open, and how far the promotions have got with it.
 pub(crate) fn progress(stored: &Position) -> Option<((i64, String), Progress)> {
-    let Some(last) = stored.last.clone() else {
+    let Some(last) = stored.last.clone().or(stored.owed.clone()) else {
         // The promotion has not chosen the group, or it was one of 0.3.0 or older and has settled it.
         let last = stored
             .safe
@@ -110,6 +110,7 @@ pub(crate) fn note_step(stored: &mut Position, step: Step, facts: &Facts) {
         last: Some(facts.last.clone()),
         goal: Some(goal),
         is_settled,
+        owed: (!is_settled || goal < facts.last.0).then(|| facts.last.clone()),
         is_ahead: false,
     };
 }

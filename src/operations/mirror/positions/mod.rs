@@ -1,7 +1,7 @@
 //! The mirror's rules on the positions of groups.
 //!
 //! ```text
-//! standing     what a group is at the destination; what a copier commits (pure)
+//! standing     whether a group has moved to the destination; what a copier commits (pure)
 //! log_starts   when a copy drops what its source has dropped, and the floors that follow from that (pure)
 //! outputs      which topics may hold output that the safe positions run ahead of (pure)
 //! entries      the positions in the mirror's state (pure)

@@ -1,8 +1,16 @@
-//! Keeps track of the copies on which the safe positions rest. Pure.
+//! Tracks whether the copies still hold the output that was written before the safe positions. Pure.
 //!
-//! A position is safe because the copies had all earlier output when it was published. That no longer holds
-//! once such a copy is deleted, as by `recopy` or after a drill, or once a topic with older records is
-//! chosen. Such a topic is uncovered until its new copy has passed a barrier.
+//! A forced promotion puts the groups back to their safe positions. If a copy lacks earlier output, no
+//! application would write that output again. This happens when a copy is deleted, by `recopy` or after a
+//! drill (a forced promotion for practice), or when a topic with older records is chosen. Such a topic is
+//! uncovered until its new copy has passed a barrier.
+//!
+//! ```text
+//! topic in `copies`   meaning
+//! absent              It is not known to hold any such output.
+//! `None`              It may hold some, and no copy is known to have all of it. So it is uncovered.
+//! `Some(id)`          The copy with this id has the output. It is uncovered once that copy is gone.
+//! ```
 
 use std::collections::BTreeSet;
 
@@ -60,13 +68,15 @@ impl<'a> Outputs<'a> {
         self.entry.copies.insert(topic.to_owned(), None);
     }
 
+    /// Notes the topic as uncovered and as `expected`: the source may hide it from its lists, so the copier
+    /// asks for it by name.
     pub fn note_expected(&mut self, topic: &str) {
         self.note_uncovered(topic);
         self.entry.expected.insert(topic.to_owned());
     }
 
-    /// Notes that the copies `passed` have passed `barrier`. The topics `gone` were noted here before the
-    /// barrier was read, and the source did not have them at its time.
+    /// Notes that the copies in `passed` have passed `barrier`. `gone` has the topics that were in `copies`
+    /// before the barrier was read, and that the source no longer listed then.
     pub fn note_passed(
         &mut self,
         barrier: &Barrier,
@@ -79,14 +89,18 @@ impl<'a> Outputs<'a> {
         for (name, entry) in self.state.topics_of(self.mirror) {
             let is_promoted = matches!(entry.phase, Phase::Promoted { .. });
             let id = match passed.get(name) {
-                // The positions go on without it, which matters if it is chosen again.
+                // The safe positions advance without waiting for this topic, so its copy may lack output if
+                // the topic is chosen again.
                 _ if !is_chosen(name) => None,
+                // This copy has all the output up to the barrier.
                 Some(id) if barrier.has_records_of(name) => Some(id.clone()),
+                // The topic has never had a record, so it holds no output.
                 Some(_) if barrier.has_topic(name) => {
                     copies.remove(name);
                     continue;
                 }
-                // The barrier has a promoted topic only if the source has more of it than the copy.
+                // A promoted topic is in the barrier only if the source has more of it than the copy. This
+                // one is not, so its copy has all the output.
                 None if is_promoted && copies.contains_key(name) && !barrier.has_topic(name) => {
                     entry.id.clone()
                 }

@@ -1,5 +1,5 @@
-//! Decides what a group is at the destination, which positions a copier commits for it, and which a
-//! promotion deletes. Pure.
+//! Decides whether a group still follows the source or has moved to the destination, which positions a copier
+//! commits for the group, and which a promotion deletes. Pure.
 //!
 //! A group is judged as a whole. One that has moved commits nothing on a quiet partition, so its position
 //! there still looks like the mirror's.
@@ -55,7 +55,8 @@ impl GroupHere {
         }
     }
 
-    /// Treats the positions that are `is_outdated` as the mirror's.
+    /// Treats the positions that are `is_outdated` as the mirror's. Call this before `with_members`, because
+    /// it can overwrite `Running` with `Mirrored`.
     pub fn adopting(mut self, is_outdated: impl Fn(&TopicPartition, i64) -> bool) -> Self {
         self.foreign.retain(|name| !is_outdated(name, self.found[name].0));
         if self.foreign.is_empty() {
@@ -112,7 +113,8 @@ impl GroupHere {
         }
     }
 
-    /// What a copier commits. An equal position is committed again, so that it does not expire.
+    /// What a copier commits. A group that `follows` gets all of `wanted`, even unchanged positions, so that
+    /// they do not expire. Any other group gets only the positions that it lacks.
     pub fn to_publish(&self, wanted: &GroupPositions) -> GroupPositions {
         let follows = self.follows(wanted);
         chosen(wanted, |name, _| follows || self.offset(name).is_none())

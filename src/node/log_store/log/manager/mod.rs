@@ -609,7 +609,7 @@ impl LogManager {
     }
 }
 
-/// Calls `work` for every item on up to `threads` threads, and returns the first error.
+/// Calls `work` for every item on up to `threads` threads, and returns the error of the first that fails.
 pub(crate) fn in_parallel<T: Sync>(
     items: &[T],
     threads: usize,

@@ -432,7 +432,7 @@ fn partition_with_records_is_read_last_the_next_time() {
 }
 
 #[test]
-fn answer_to_a_request_that_another_overtook_is_an_epoch_error_without_partitions() {
+fn answer_to_a_request_that_another_overtook_is_an_epoch_error() {
     let mut session = ScriptedSession::of_consumer(&[named("a", 0)]);
     let overtaken = session.begin();
     session.begin();
