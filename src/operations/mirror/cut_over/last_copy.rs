@@ -11,8 +11,8 @@ use crate::comparison::{Comparisons, Extent};
 use crate::copier::places;
 use crate::survey::Survey;
 use crate::{Mirror, history};
-use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::Phase;
+use kavka_cluster_client::{Cluster, ClusterResult, Metadata};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::CopyAppend;
 use kavka_copying::completeness::{Cure, Judgement, Part};
@@ -27,6 +27,17 @@ use kavka_copying::{At, CopyResult, SIDE_BY_SIDE, refuse};
 use kavka_protocol::special_timestamps::EARLIEST;
 
 const UNCLEAN_ELECTIONS: &str = "unclean.leader.election.enable";
+
+async fn allowing_unclean_elections(cluster: &Cluster, names: &[&str]) -> ClusterResult<BTreeSet<String>> {
+    let mut topics = BTreeSet::new();
+    for names in names.chunks(TOPICS_AT_ONCE) {
+        for (name, values) in describe(cluster, names, &[UNCLEAN_ELECTIONS]).await? {
+            let is_unclean = values?.values().any(|it| it.trim().eq_ignore_ascii_case("true"));
+            topics.extend(is_unclean.then_some(name));
+        }
+    }
+    Ok(topics)
+}
 
 impl Mirror {
     /// Checks that the sealed logs are the source's, and copies all that goes with them.
@@ -103,6 +114,7 @@ impl Mirror {
     /// The compacted topics that may have been read from a replica which differs from the present leader. Say
     /// that broker 1 removes a value because a newer one follows, and an unclean election then loses the
     /// newer one. Broker 2 keeps the older value for good, but a copy that was read from broker 1 lacks it.
+    /// On the way back, the copy is the former source, and so broker 1 itself may lead it.
     async fn read_from_other_replicas(
         &self,
         source: &Metadata,
@@ -117,24 +129,19 @@ impl Mirror {
         let compacted = configs
             .iter()
             .filter(|(_, it)| it.retention.tombstones_ms.is_some());
-        let names = compacted.map(|(name, _)| name.as_str()).filter(|name| {
+        let compacted = compacted.map(|(name, _)| name.as_str());
+        let names = compacted.clone().filter(|name| {
             source
                 .topic(name)
                 .is_ok_and(|it| !partitions_of(name, it).iter().all(has_had_one_leader))
         });
-        let mut topics = BTreeSet::new();
-        for names in Vec::from_iter(names).chunks(TOPICS_AT_ONCE) {
-            for (name, values) in describe(&self.source, names, &[UNCLEAN_ELECTIONS])
-                .await
-                .at_source()?
-            {
-                let is_unclean = values
-                    .at_source()?
-                    .values()
-                    .any(|it| it.trim().eq_ignore_ascii_case("true"));
-                topics.extend(is_unclean.then_some(name));
-            }
-        }
+        let reversed =
+            compacted.filter(|name| self.state().topics.get(*name).is_some_and(|it| it.reversals > 0));
+        let mut topics = allowing_unclean_elections(&self.source, &Vec::from_iter(names))
+            .await
+            .at_source()?;
+        let here = allowing_unclean_elections(&self.destination, &Vec::from_iter(reversed)).await;
+        topics.extend(here.at_destination()?);
         Ok(topics)
     }
 

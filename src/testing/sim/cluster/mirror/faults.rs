@@ -103,11 +103,15 @@ impl Sites {
             now_ms() > sites.judge.disturbed_until_ms
         });
         self.await_recovery();
-        // The request for a denial can arrive after it was to end.
+        self.lift_late_denials();
+        note("the faults are over");
+    }
+
+    /// The request for a denial can arrive after it was to end.
+    pub fn lift_late_denials(&mut self) {
         for site in 0..self.worlds.len() {
             self.complete(site, "the denials are lifted", lift_denials);
         }
-        note("the faults are over");
     }
 
     pub fn strike_command_after(&mut self, link: Link, delay_ms: i64) {

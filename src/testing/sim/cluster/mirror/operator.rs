@@ -107,7 +107,9 @@ impl Sites {
         let output = self.verify(link);
         let (is_stopped, is_short) = (
             self.has_stopped_topic(link),
-            began_too_late || self.begins_too_late(link),
+            began_too_late
+                || self.begins_too_late(link)
+                || (link.goes_back() && self.lacks_value_of_other_replica(link)),
         );
         let is_right = match output.is_success() {
             true => !was_stopped || !is_stopped,
@@ -115,9 +117,10 @@ impl Sites {
         };
         assert!(is_right, "verify disagrees: {output:?}");
         for name in self.partitions(link.to) {
-            let differs = outcomes(&output.lines).any(|it| {
-matches!(it, Outcome::CopyDiffers { name: of, .. } | Outcome::CopyLacks { name: of, .. } if *of == name)
-});
+            let differs = outcomes(&output.lines).any(|it| match it {
+                Outcome::CopyDiffers { name: of, .. } | Outcome::CopyLacks { name: of, .. } => *of == name,
+                _ => false,
+            });
             let is_right = match differs {
                 true => is_short || self.judge.is_stopped(link.to, &name.topic),
                 false => !self.shows_other_history(link, &name),
@@ -240,6 +243,9 @@ matches!(it, Outcome::CopyDiffers { name: of, .. } | Outcome::CopyLacks { name: 
             }
             is_forced |= self.needs_force(link, &output);
             self.end_hanging_transactions(link.to, &output);
+            if now_ms() > began_ms + PATIENCE_MS / 2 {
+                self.lift_late_denials();
+            }
             self.run_for(fastrand::i64(1..200));
         }
         self.applications.stop();

@@ -114,10 +114,12 @@ impl Sites {
             && (*name.topic != *COMPACTED.name || self.lacks_in(link, name).is_ok_and(|it| !it.is_empty()))
     }
 
-    /// After a loss, the source's leader may have a value that the replica which was copied had removed.
+    /// After a loss, the source's leader may have a value that the replica which was copied had removed. On
+    /// the way back, it may be the leader of the former source that had removed it.
     pub fn lacks_value_of_other_replica(&self, link: Link) -> bool {
         let name = COMPACTED.partition(0);
-        self.judge.ledger(link.from, &name).lost_ms.is_some()
+        let has_lost = |site| self.judge.ledger(site, &name).lost_ms.is_some();
+        (has_lost(link.from) || (link.goes_back() && has_lost(link.to)))
             && self.lacks_in(link, &name).is_ok_and(|it| !it.is_empty())
     }
 
