@@ -208,10 +208,8 @@ impl Sites {
             if strikes.next().is_some() {
                 // This aims at the steps after the waits for the source's rest and for the copier's commits.
                 let waits_ms = SECOND.as_millis() as i64 * if is_forced { 3 } else { 14 };
-                self.strike_command_after(
-                    link,
-                    waits_ms + fastrand::i64(0..if is_forced { 90 } else { 250 }),
-                );
+                let steps_ms = fastrand::i64(0..if is_forced { 90 } else { 250 });
+                self.strike_command_after(link, waits_ms + steps_ms);
             }
             // A topic that has been opened deletes by its own retention.
             if !matches!(
