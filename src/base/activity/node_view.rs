@@ -1,9 +1,10 @@
-//! What the console and the schema registry may read from the node that serves them, or tell it, without
-//! sending it a request.
+//! What the console, the schema registry and self-healing may read from the node that serves them, or tell
+//! it, without sending it a request.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use super::healing_link::HealingLink;
 use kavka_concepts::activity::changes::Change;
 use kavka_config::listeners::Endpoint;
 use kavka_metrics::Distribution;
@@ -17,6 +18,8 @@ pub trait NodeView: Send + Sync {
     fn advertised(&self) -> &[Endpoint];
 
     fn totals(&self) -> ClientTotals;
+
+    fn healing_link(&self) -> Arc<HealingLink>;
 
     /// Adds a change or a login to the node's audit trail.
     fn audit(&self, event: Change);

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::TopicPartition;
 use super::activity::clients::Growth;
 use super::refusals::{Example, Refusal};
+use super::self_healing::HealingReport;
 use kavka_protocol::private_tags::{EARLIER_OFFSET_TAG, REPORT_TAG};
 
 /// A report has at most this many troubles of one kind. The oldest are kept.
@@ -74,6 +75,10 @@ pub struct NodeReport {
     pub lacks_durable_acks: bool,
     /// From the active controller: how long ago it was elected.
     pub elected_ms_ago: Option<i64>,
+    /// From a broker that can heal the cluster, which one under Strimzi or in another program cannot.
+    pub self_healing: Option<HealingReport>,
+    /// From a broker: all brokers that are in maintenance.
+    pub in_maintenance: Vec<i32>,
 }
 
 /// How often a broker was late in the last half minute. That is a trouble only if other brokers were not.

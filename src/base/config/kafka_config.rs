@@ -134,6 +134,8 @@ typed_fields! {
     kavka_fast_failover_enable: bool,
     kavka_log_min_free_bytes: i64,
     kavka_log_scrub_interval_ms: i64,
+    kavka_self_healing: String,
+    kavka_self_healing_delay_ms: i64,
     kavka_log_scrub_io_max_bytes_per_second: Option<i64>,
     kavka_metadata_log_reserve_bytes: Option<i64>,
     kavka_metrics_listener: Option<String>,

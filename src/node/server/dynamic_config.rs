@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use super::broker_listeners::BrokerListeners;
 use super::log_tasks::log_cleaner_config;
 use kavka_concepts::ConfigResource;
+use kavka_concepts::activity::changes::is_config_of_moves;
 use kavka_config::{CurrentConfig, KafkaConfig};
 use kavka_coordinator::group::GroupCoordinatorService;
 use kavka_log::LogManager;
@@ -39,6 +40,17 @@ pub(super) fn stored_configs(image: &MetadataImage, node_id: i32) -> [&BTreeMap<
     static NOTHING: BTreeMap<String, String> = BTreeMap::new();
     [ConfigResource::broker_default(), ConfigResource::broker(node_id)]
         .map(|resource| image.configs.get(&resource).map_or(&NOTHING, |stored| &**stored))
+}
+
+/// True if some configs differ, and those are only throttles and the journal of self-healing.
+fn are_only_moves_adjusted(before: &MetadataImage, now: &MetadataImage, node_id: i32) -> bool {
+    let [before, now] = [before, now].map(|image| stored_configs(image, node_id));
+    let differing = before.into_iter().zip(now).flat_map(|(before, now)| {
+        let keys = before.keys().chain(now.keys());
+        keys.filter(move |key| before.get(*key) != now.get(*key))
+    });
+    let mut differing = differing.peekable();
+    differing.peek().is_some() && differing.all(|key| is_config_of_moves(key))
 }
 
 impl DynamicConfigPublisher {
@@ -103,18 +115,21 @@ impl MetadataPublisher for DynamicConfigPublisher {
         let [cluster_default, own] = stored_configs(image, self.current.file().node_id);
         let before = self.current.load();
         let (now, left_out) = self.current.update(inherited_in(image), cluster_default, own);
-        static LEFT_OUT: Cause = Cause::new();
-        LEFT_OUT.end();
-        if !left_out.is_empty() {
-            let configs = Vec::from_iter(left_out.iter().map(ToString::to_string)).join("; ");
-            LEFT_OUT.log(|| error!("a stored configuration is not in force: {configs}"));
+        // Moves are adjusted every few seconds, and `apply` has no use for their configs.
+        if inherits_anew || !are_only_moves_adjusted(delta.previous(), image, now.node_id) {
+            static LEFT_OUT: Cause = Cause::new();
+            LEFT_OUT.end();
+            if !left_out.is_empty() {
+                let configs = Vec::from_iter(left_out.iter().map(ToString::to_string)).join("; ");
+                LEFT_OUT.log(|| error!("a stored configuration is not in force: {configs}"));
+            }
+            self.apply(&before, &now, image);
+            info!("the node's configs were changed by the metadata log");
         }
-        self.apply(&before, &now, image);
         // This comes after the limits, so that a new listener has them from its first connection.
         if let Some(listeners) = &self.listeners {
             listeners.update(now.clone(), own);
         }
-        info!("the node's configs were changed by the metadata log");
     }
 }
 

@@ -15,13 +15,14 @@ use tokio::task::JoinSet;
 
 use super::broker_listeners::BrokerListeners;
 use super::control_plane::{ControlPlane, first_image};
-use super::cordons::CordonPublisher;
 use super::dynamic_config::DynamicConfigPublisher;
 use super::listeners::NodeListeners;
 use super::log_tasks::LogTasks;
 use super::monitoring::{self, Monitoring};
-use super::peer_names::PeerNames;
-use super::quota_publisher::QuotaPublisher;
+use super::publishers::cordons::CordonPublisher;
+use super::publishers::healing_orders::HealingPublisher;
+use super::publishers::peer_names::PeerNames;
+use super::publishers::quota_publisher::QuotaPublisher;
 use super::security::RevocationPublisher;
 use super::setting_warnings::SettingWarnings;
 use super::storage::{self, Storage};
@@ -348,6 +349,10 @@ impl Node {
             Arc::new(RevocationPublisher(broker.clients.clone())),
             SettingWarnings::start(broker, &self.environment.control),
             cordons,
+            Arc::new(HealingPublisher {
+                current: broker.current_config.clone(),
+                link: broker.healing_link.clone(),
+            }),
             Arc::new(PeerNames(config.clone())),
             tiered_topics::guard(config, &self.environment.fatal),
             broker.replica_manager.clone(),

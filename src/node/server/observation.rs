@@ -1,8 +1,9 @@
-//! Shows the console and the schema registry in this process what they may read from their node.
+//! Shows the console, the schema registry and the healer in this process what they may read from their node.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use kavka_activity::healing_link::HealingLink;
 use kavka_activity::node_view::{ClientTotals, NodeView};
 use kavka_api::Broker;
 use kavka_concepts::activity::changes::Change;
@@ -27,6 +28,10 @@ impl NodeView for Observation {
 
     fn advertised(&self) -> &[Endpoint] {
         &self.advertised
+    }
+
+    fn healing_link(&self) -> Arc<HealingLink> {
+        self.broker.healing_link.clone()
     }
 
     fn may_shut_out(&self, address: Option<IpAddr>) -> bool {

@@ -116,6 +116,7 @@ fn build_broker(
         auto_topic_creation: Default::default(),
         refusals: Refusals::new(clock.clone()),
         listener_use: Default::default(),
+        healing_link: Arc::default(),
         rehearse: super::rehearsal::of(node),
         group_coordinator,
         share_persister,

@@ -81,12 +81,12 @@ fn is_refused(event: &Change) -> bool {
 }
 
 /// How much of a budget events like this one may use, in eighths. So a user cannot hide a deletion behind a
-/// flood of logins, refusals, commits or requests that change nothing.
+/// flood of logins, refusals, commits, throttles or requests that change nothing.
 fn eighths_for(event: &Change) -> u64 {
     match event.outcome {
         ChangeOutcome::Denied | ChangeOutcome::Failed => 4,
         _ if is_login(event) => 4,
-        _ if event.deed.action == SET_OFFSETS => 6,
+        _ if event.deed.action == SET_OFFSETS || event.deed.only_adjusts_moves() => 6,
         ChangeOutcome::Unknown => 6,
         ChangeOutcome::Done if DELETIONS.contains(&&*event.deed.action) => 8,
         ChangeOutcome::Done => 7,

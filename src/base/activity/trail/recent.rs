@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::{LEFT_OUT, eighths_for, is_refused, is_routine};
 use crate::bounds::{Remembered, payer, to_forget};
-use kavka_concepts::activity::changes::Change;
+use kavka_concepts::activity::changes::{Change, THROTTLED_RATES};
 
 /// So many events of a series stand alone, so that a person's second and third attempt keep their values.
 const SINGLE_EVENTS: u32 = 3;
@@ -113,6 +113,7 @@ impl RecentEvents {
         {
             (place, event.first_ms, event.times) = (sum.place, sum.event.first_ms, sum.event.times + 1);
             id = sum.id;
+            keep_range_of_rates(&mut event, &sum.event);
             keep_other_values(&mut event, &sum.event);
             if sum.unwritten_times > 0 {
                 (unwritten_times, unwritten_since_ms) = (sum.unwritten_times + 1, sum.unwritten_since_ms);
@@ -145,7 +146,10 @@ impl RecentEvents {
 
     fn series_of(&self, event: &Change) -> u64 {
         let deed = &event.deed;
-        let values = (!is_routine(event)).then_some(&deed.values);
+        // A tool that moves replicas keeps its connection. A person's command has one of its own, so it is
+        // never summed up with the tool's changes, whatever its user and client id are.
+        let connection = deed.only_adjusts_moves().then_some(event.connection);
+        let values = (!is_routine(event) && connection.is_none()).then_some(&deed.values);
         let what = (
             &deed.request,
             &deed.action,
@@ -153,6 +157,7 @@ impl RecentEvents {
             &deed.name,
             &deed.topic,
             values,
+            connection,
         );
         self.last_of_series
             .hasher()
@@ -257,7 +262,23 @@ fn note_offsets(offsets: &mut SeriesOffsets, event: &Change) -> bool {
     moves_on
 }
 
-/// A sum names all partitions of its events.
+/// A sum keeps the extremes, so that nobody can hide a rate by setting another one after it.
+fn keep_range_of_rates(event: &mut Change, sum: &Change) {
+    let values = event.deed.values.iter_mut();
+    for (key, value) in values.filter(|(key, _)| THROTTLED_RATES.contains(&key.as_str())) {
+        let former = sum.deed.values.iter().filter(|(other, _)| other == key);
+        let texts = former.map(|(_, text)| text).chain([&*value]);
+        let words = texts.flat_map(|text| text.split([' ', ')']));
+        let rates = words.filter_map(|word| word.parse::<i64>().ok());
+        if let (Some(lowest), Some(highest)) = (rates.clone().min(), rates.max())
+            && [lowest, highest].iter().any(|rate| value.parse() != Ok(*rate))
+        {
+            *value = format!("{value} (between {lowest} and {highest})");
+        }
+    }
+}
+
+/// A sum names all partitions or configs of its events.
 fn keep_other_values(event: &mut Change, sum: &Change) {
     let keys: HashSet<_> = event.deed.values.iter().map(|(key, _)| key).collect();
     let others = Vec::from_iter(

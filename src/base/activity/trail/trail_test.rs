@@ -171,3 +171,33 @@ fn refusals_of_many_users_displace_no_real_change() {
     let (real, refused): (Vec<_>, Vec<_>) = recent.events().partition(|it| it.actor.user == "admin");
     assert!(real.len() == 80 && (10..30).contains(&refused.len()));
 }
+
+#[test]
+fn adaptive_throttle_is_summed_up_but_hides_no_other_change() {
+    const RATE: &str = "leader.replication.throttled.rate";
+    let change = |connection, values: &[(&str, &str)]| {
+        let mut event = event("admin", "alter configs", 0, 0);
+        (event.connection, event.deed.request) = (connection, "IncrementalAlterConfigs".to_owned());
+        event.deed.values = Vec::from_iter(values.iter().map(|it| (it.0.to_owned(), it.1.to_owned())));
+        event
+    };
+    let mut recent = RecentEvents::default();
+    for rate in (5000..6000).chain([1, 5500]) {
+        recent.add(change(1, &[(RATE, &rate.to_string())]), 100_000);
+    }
+    assert_eq!(times(recent.events().map(|it| &**it)), [1, 1, 1, 999]);
+    let sum = recent.events().last().unwrap();
+    assert_eq!(sum.deed.values[0].1, "5500 (between 1 and 5999)");
+    assert_eq!(times(&recent.add(change(2, &[(RATE, "7")]), 100_000)), [1]);
+    for hours in 0..10 {
+        let disguised = change(1, &[(RATE, "5500"), ("log.retention.ms", &hours.to_string())]);
+        assert_eq!(times(&recent.add(disguised, 100_000)), [1]);
+    }
+    let all = change(1, &[("leader.replication.throttled.replicas", "*")]);
+    assert_eq!(times(&recent.add(all, 100_000)), [1]);
+    for connection in 3..1000 {
+        recent.add(change(connection, &[(RATE, "7")]), 100_000);
+    }
+    let others = recent.events().filter(|it| !it.deed.only_adjusts_moves());
+    assert_eq!(others.count(), 11);
+}

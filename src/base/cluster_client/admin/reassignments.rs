@@ -7,7 +7,7 @@ use crate::{
     ByPartition, Cluster, ClusterError, ClusterResult, Route, broker_ids, by_topic, check, completed,
 };
 use kavka_collections::stable_sort::CollectByInsert;
-use kavka_concepts::TopicPartition;
+use kavka_concepts::{TopicPartition, move_condition};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -24,6 +24,15 @@ pub struct Reassignment {
     pub replicas: Vec<i32>,
     pub adding: Vec<i32>,
     pub removing: Vec<i32>,
+}
+
+/// A controller of kavka refuses a partition with INVALID_UPDATE_VERSION unless these hold.
+#[derive(Debug, Default)]
+pub struct MoveConditions {
+    /// The replicas that partitions must have, or be moving to.
+    pub replicas: BTreeMap<TopicPartition, Vec<i32>>,
+    /// The revision that the journal of self-healing must have.
+    pub revision: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,6 +82,17 @@ impl Cluster {
         targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
         allows_replication_factor_change: bool,
     ) -> ClusterResult<ByPartition<()>> {
+        let none = MoveConditions::default();
+        self.reassign_if(targets, allows_replication_factor_change, &none)
+            .await
+    }
+
+    pub async fn reassign_if(
+        &self,
+        targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
+        allows_replication_factor_change: bool,
+        conditions: &MoveConditions,
+    ) -> ClusterResult<ByPartition<()>> {
         // Version 0 cannot forbid a change of the replication factor. If the caller forbids it, nothing may
         // move then. Only `request` learns the version, so it sends an empty request and sets this flag,
         // which makes `read` fail.
@@ -87,7 +107,10 @@ impl Cluster {
                 let replicas = target
                     .as_ref()
                     .map(|ids| ids.iter().copied().map(BrokerId).collect());
-                let entry = ReassignablePartition::default().with_partition_index(partition.partition);
+                let mut entry = ReassignablePartition::default().with_partition_index(partition.partition);
+                if let Some(expected) = conditions.replicas.get(partition) {
+                    entry.unknown_tagged_fields = move_condition::replicas_are(expected);
+                }
                 (partition, entry.with_replicas(replicas))
             });
             let topics = by_topic(entries).map(|(name, entries)| {
@@ -95,7 +118,9 @@ impl Cluster {
                     .with_name(name)
                     .with_partitions(entries)
             });
+            let condition = conditions.revision.map(move_condition::revision_is);
             AlterPartitionReassignmentsRequest::default()
+                .with_unknown_tagged_fields(condition.unwrap_or_default())
                 .with_timeout_ms(self.timeout_ms())
                 .with_allow_replication_factor_change(allows_replication_factor_change)
                 .with_topics(topics.collect())

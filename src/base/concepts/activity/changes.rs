@@ -6,6 +6,7 @@ use std::collections::HashMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::self_healing::JOURNAL;
 use kavka_protocol::ApiKey;
 
 /// A broker tries to forward a request for a minute, and the clocks of two nodes differ.
@@ -13,6 +14,21 @@ const FORWARDING_MS_MAX: i64 = 120_000;
 
 /// Stands for the value of a key that a change removes.
 pub const DELETED: &str = "(deleted)";
+
+pub const THROTTLED_RATES: [&str; 3] = [
+    "leader.replication.throttled.rate",
+    "follower.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+const THROTTLED_REPLICAS: [&str; 2] = [
+    "leader.replication.throttled.replicas",
+    "follower.replication.throttled.replicas",
+];
+
+/// True for the configs that `kavka balance` and self-healing rewrite every few seconds, for hours.
+pub fn is_config_of_moves(key: &str) -> bool {
+    key == JOURNAL || THROTTLED_RATES.contains(&key) || THROTTLED_REPLICAS.contains(&key)
+}
 
 /// Each field that is set narrows the answer.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -66,6 +82,9 @@ pub struct Change {
     pub outcome: ChangeOutcome,
     /// Such as `TOPIC_AUTHORIZATION_FAILED`. It is never a message, which could quote a secret.
     pub error: Option<String>,
+    /// The id of the client's connection, which only the recording process knows.
+    #[serde(skip)]
+    pub connection: u64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -101,6 +120,15 @@ pub struct Deed {
     /// The configs that have gone because a replacement did not name them, with their former values.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub dropped: Vec<(String, String)>,
+}
+
+impl Deed {
+    /// True if it changes nothing but the throttle of some moves, or the journal of self-healing. A `*`
+    /// throttles all replicas, which no move needs.
+    pub fn only_adjusts_moves(&self) -> bool {
+        let adjusts = |(key, value): &(String, String)| is_config_of_moves(key) && !value.contains('*');
+        self.request == ApiKey::IncrementalAlterConfigs.name() && self.values.iter().all(adjusts)
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -178,6 +206,10 @@ pub fn merge(changes: Vec<Change>) -> Vec<Change> {
         // Two nodes may know different former values, and an older one records none.
         let mut deed = change.deed.clone();
         (deed.before, deed.dropped) = Default::default();
+        // The controller has one sum for what has come through several brokers, with the last values.
+        if deed.only_adjusts_moves() {
+            deed.values.clear();
+        }
         // Only the broker knows that an error is that of a second attempt, so its outcome counts.
         (who, deed, change.error.clone().ok_or(change.outcome))
     };

@@ -15,12 +15,14 @@ use super::request::RequestHead;
 use super::topics_in_creation::AutoTopicCreation;
 use super::unsent::UnsentDeliveries;
 use kavka_activity::clients::{ClientTable, Tally};
+use kavka_activity::healing_link::HealingLink;
 use kavka_activity::trail::AuditTrail;
 use kavka_client::ControllerChannel;
 use kavka_client_metrics::ClientMetrics;
 use kavka_concepts::clocks::NodeClock;
 use kavka_concepts::node_report::{CONSOLE_CLIENT_ID, STATUS_CLIENT_ID};
 use kavka_concepts::refusals::{Example, bounded};
+use kavka_concepts::self_healing::HEALER_CLIENT_ID;
 use kavka_config::{CurrentConfig, KafkaConfig};
 use kavka_controller::{ControllerContext, ControllerService, HeartbeatConnection};
 use kavka_coordinator::group::GroupCoordinatorService;
@@ -83,6 +85,7 @@ pub struct Broker {
     pub to_controllers: kavka_client::Connector,
     pub clients: Arc<ClientTable>,
     pub audit: Arc<AuditTrail>,
+    pub healing_link: Arc<HealingLink>,
 }
 
 /// Has the node with the id rehearse its start, and returns the obstacles. That is this node, or a controller
@@ -350,7 +353,8 @@ impl RequestContext {
                 address: self.client_address.to_string(),
                 message: None,
             },
-            is_counted: !self.is_forwarded && ![STATUS_CLIENT_ID, CONSOLE_CLIENT_ID].contains(&client_id),
+            is_counted: !self.is_forwarded
+                && ![STATUS_CLIENT_ID, CONSOLE_CLIENT_ID, HEALER_CLIENT_ID].contains(&client_id),
             is_node: self.scope() == ListenerScope::Controller,
         }
     }

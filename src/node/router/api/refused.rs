@@ -62,8 +62,8 @@ impl Refusals {
 pub(crate) struct Sender {
     pub user: String,
     pub example: Example,
-    /// False for the diagnosis, which must not find itself, and for a forwarded request, which its broker
-    /// counts.
+    /// False for the diagnosis, which must not find itself, for self-healing, which reports its own failures,
+    /// and for a forwarded request, which its broker counts.
     pub is_counted: bool,
     pub is_node: bool,
 }

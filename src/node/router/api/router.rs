@@ -18,6 +18,7 @@ use super::request_error::RequestError;
 use super::table;
 use super::unsent::UnsentDeliveries;
 use crate::Refusals;
+use kavka_concepts::self_healing::HEALER_CLIENT_ID;
 use kavka_protocol::ApiKey;
 
 /// Returns the row and the version of the body. A too new ApiVersions is served as version 0 (KIP-511).
@@ -89,7 +90,11 @@ impl Router {
         let size = frame.len();
         let head = RequestHead::decode(&mut frame, last.client_id())?;
         let (row, api_version) = route(&head, connection.scope)?;
-        if !last.has_worked && connection.scope == ListenerScope::Broker {
+        // Self-healing asks for metadata all day, and never produces or consumes.
+        if !last.has_worked
+            && connection.scope == ListenerScope::Broker
+            && head.client_id.as_deref() != Some(HEALER_CLIENT_ID)
+        {
             last.has_worked = self
                 .broker
                 .listener_use

@@ -8,6 +8,7 @@ use super::elections::{BrokerChange, PartitionRef, PendingChanges};
 use super::partition_change::Election;
 use crate::state::{ControllerResult, ControllerState, MAX_RECORDS_PER_BATCH, batch_too_large};
 use crate::topic_admin::topics::text;
+use kavka_concepts::move_condition::{self, replicas_are, revision_is};
 use kavka_metadata::TopicImage;
 use kavka_metadata::notes;
 use kavka_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
@@ -34,6 +35,8 @@ impl ControllerState {
         request: &AlterPartitionReassignmentsRequest,
     ) -> ControllerResult<AlterPartitionReassignmentsResponse> {
         let may_change_factor = request.allow_replication_factor_change;
+        let revision = || revision_is(self.healing_revision());
+        let is_current = move_condition::holds(&request.unknown_tagged_fields, revision);
         let mut records = Vec::new();
         // A request may name a partition twice, so each change must see those before it.
         let mut changed = PendingChanges::default();
@@ -42,8 +45,16 @@ impl ControllerState {
             let name = topic.name.as_str();
             let mut partitions = Vec::new();
             for requested in &topic.partitions {
-                let result =
-                    self.start_or_cancel_move(name, requested, may_change_factor, &mut changed, &mut records);
+                let result = match is_current {
+                    true => self.start_or_cancel_move(
+                        name,
+                        requested,
+                        may_change_factor,
+                        &mut changed,
+                        &mut records,
+                    ),
+                    false => Err(out_of_date()),
+                };
                 partitions.push(partition_response(requested.partition_index, result.err()));
             }
             let response = ReassignableTopicResponse::default().with_name(topic.name.clone());
@@ -73,6 +84,10 @@ impl ControllerState {
         let Some(partition) = changed.current(topic, index) else {
             return unknown(format!("Unable to find partition {name}:{index}."));
         };
+        let present = || replicas_are(&without(&partition.replicas, &partition.removing_replicas));
+        if !move_condition::holds(&requested.unknown_tagged_fields, present) {
+            return Err(out_of_date());
+        }
         let built = match &requested.replicas {
             Some(target) => self.reassign((topic, index, partition), target, may_change_factor)?,
             None => self.cancel_reassignment((topic, index, partition))?,
@@ -194,6 +209,11 @@ impl ControllerState {
         let response = ListPartitionReassignmentsResponse::default().with_error_message(None);
         ControllerResult::of(Vec::new(), response.with_topics(ongoing))
     }
+}
+
+fn out_of_date() -> ApiError {
+    let message = "The cluster has changed since this move was planned.";
+    ApiError::new(ErrorCode::InvalidUpdateVersion, message)
 }
 
 fn partition_response(index: i32, error: Option<ApiError>) -> ReassignablePartitionResponse {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::protection::ProtectionCheck;
 use crate::state::{ControllerResult, ControllerState, check_batch_size};
+use kavka_concepts::self_healing::{JOURNAL, SELF_HEALING, revision_of};
 use kavka_concepts::{ConfigResource, ConfigResourceType, topic_name};
 use kavka_config::client_metrics_config::{ClientMetricsError, validate_client_metrics_config};
 use kavka_config::group_config::validate_group_config;
@@ -97,6 +98,7 @@ impl ControllerState {
         alterations: &[ResourceAlteration],
         validate_only: bool,
     ) -> Result<ControllerResult<Vec<Result<(), ApiError>>>, ApiError> {
+        self.refuse_outdated_journal(alterations)?;
         let mut records: Vec<VersionedRecord> = Vec::new();
         let mut answers = Vec::with_capacity(alterations.len());
         let is_forwarded = route == RequestRoute::Forwarded;
@@ -128,6 +130,34 @@ impl ControllerState {
             true => outcome.without_records(),
             false => outcome,
         })
+    }
+
+    fn healing_journal(&self) -> Option<&str> {
+        let stored = self.image().configs.get(&ConfigResource::broker_default())?;
+        stored.get(JOURNAL).map(String::as_str)
+    }
+
+    pub(crate) fn healing_revision(&self) -> u64 {
+        revision_of(self.healing_journal())
+    }
+
+    /// Self-healing writes the next revision of its journal with each change of configs. So the whole request
+    /// fails if it was delayed, or if it comes from a broker that another has replaced as the healer.
+    fn refuse_outdated_journal(&self, alterations: &[ResourceAlteration]) -> Result<(), ApiError> {
+        for alteration in alterations {
+            if let ResourceChanges::Incremental(changes) = &alteration.changes
+                && alteration.resource == ConfigResource::broker_default()
+                && let Some(change) = changes.iter().find(|it| it.name == JOURNAL)
+                && change.operation != AlterOperation::Delete
+                // A broker forwards a request again if the response was lost.
+                && change.value.as_deref() != self.healing_journal()
+                && revision_of(change.value.as_deref()).checked_sub(1) != Some(self.healing_revision())
+            {
+                let message = format!("{JOURNAL} has changed since it was read.");
+                return Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message));
+            }
+        }
+        Ok(())
     }
 
     fn settings_of(&self, resource: &ConfigResource) -> BTreeMap<String, String> {
@@ -189,6 +219,9 @@ impl ControllerState {
     fn check_node_key(&self, resource: &ConfigResource, change: &Change) -> Result<(), ApiError> {
         if resource.resource_type != ConfigResourceType::Broker {
             return Ok(());
+        }
+        if change.name.starts_with(SELF_HEALING) && !resource.name.is_empty() && change.value.is_some() {
+            return Err(only_for_cluster(&change.name));
         }
         if change.name == MIN_INSYNC_REPLICAS && self.image().features.is_elr_enabled() {
             let is_single_broker = !resource.name.is_empty();
@@ -339,9 +372,7 @@ fn check_new_protection(
         return Ok(());
     }
     if !node.is_empty() {
-        return Err(invalid_config(format!(
-            "{PROTECTED_TOPICS} can be set only for the whole cluster, with --entity-default."
-        )));
+        return Err(only_for_cluster(PROTECTED_TOPICS));
     }
     protected_topics::check_entries(altered).map_err(|error| invalid_config(error.to_string()))
 }
@@ -399,6 +430,12 @@ pub(super) fn configs_after(
 
 fn invalid_config(message: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::InvalidConfig, message.into())
+}
+
+fn only_for_cluster(key: &str) -> ApiError {
+    invalid_config(format!(
+        "{key} can be set only for the whole cluster, with --entity-default."
+    ))
 }
 
 fn invalid_request(message: impl Into<String>) -> ApiError {

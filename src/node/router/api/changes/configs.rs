@@ -9,6 +9,7 @@ use crate::pipeline::auditing::{Audited, DeedTarget, Deeds, Former};
 use kavka_activity::trail::{HIDDEN, VALUES_MAX};
 use kavka_concepts::activity::changes::ResourceKind;
 use kavka_concepts::client_quotas::ClientQuotaEntity;
+use kavka_concepts::self_healing::JOURNAL;
 use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::{ConfigDefinition, ConfigType, client_metrics_config, describe};
 use kavka_protocol::StrBytes;
@@ -31,6 +32,8 @@ pub(super) fn shown_value<'a>(
 /// A key that is unknown for this type may be a misspelled or misplaced one of a secret.
 fn shown_text<'a>(resource: ConfigResourceType, key: &str, value: &'a str) -> &'a str {
     let is_shown = match resource {
+        // It is long, and only repeats the reassignments and throttles, which are recorded.
+        _ if key == JOURNAL => return "(left out)",
         ConfigResourceType::BrokerLogger => kavka_telemetry::LEVELS.contains(&value),
         _ => is_known_and_plain(resource, key),
     };

@@ -11,6 +11,7 @@ use super::listener_troubles::add_listener_troubles;
 use super::standbys;
 use crate::{Broker, RequestContext};
 use kavka_client::Address;
+use kavka_concepts::activity::changes::THROTTLED_RATES;
 use kavka_concepts::copy_append::{MARK, MARK_KEY, MIRROR_STATE_TOPIC};
 use kavka_concepts::node_report::{NodeReport, TROUBLES_OF_A_KIND_MAX, TroubleKind};
 use kavka_concepts::trouble_list::TroubleList;
@@ -40,11 +41,6 @@ const MODULES_WITH_OWN_TROUBLES: [&str; 9] = [
     "server::clock_watch",
     "share::dead_letters",
     "share::give_up_log",
-];
-const THROTTLES: [&str; 3] = [
-    "leader.replication.throttled.rate",
-    "follower.replication.throttled.rate",
-    "replica.alter.log.dirs.io.max.bytes.per.second",
 ];
 
 /// Returns `None` if the user may not describe the cluster.
@@ -79,6 +75,8 @@ pub(crate) async fn broker_report(context: &RequestContext) -> Option<NodeReport
             .created_on_first_use
             .retain(|(topic, _)| may_describe(topic));
     }
+    report.self_healing = broker.healing_link.report.lock().clone();
+    report.in_maintenance = Vec::from_iter(broker.healing_link.orders.borrow().in_maintenance.clone());
     report.delays = broker.replica_manager.delays();
     report.lacks_durable_acks = !broker.current_config.load().kavka_durable_acks_enable;
     Some(report)
@@ -311,7 +309,7 @@ fn add_throttles(list: &mut TroubleList, node_id: i32, image: &MetadataImage) {
     ] {
         let rate = |key: &str| image.configs.get(&resource)?.get(key)?.trim().parse::<i64>().ok();
         // Kafka's default of `i64::MAX` means no limit.
-        let limits = THROTTLES
+        let limits = THROTTLED_RATES
             .into_iter()
             .filter(|key| rate(key).is_some_and(|rate| rate < i64::MAX));
         let keys = Vec::from_iter(limits.map(str::to_owned));

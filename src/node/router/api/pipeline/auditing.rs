@@ -137,6 +137,7 @@ pub(crate) struct Deeds {
     /// The error code of the whole response. Unless it is 0, it holds for every deed.
     pub overall_code: i16,
     pub actor: Actor,
+    connection: u64,
     request: ApiKey,
     has_response: bool,
     was_resent: bool,
@@ -167,6 +168,7 @@ impl Deeds {
             image: broker.metadata.image(),
             broker,
             overall_code: 0,
+            connection: context.connection.id,
             request,
             has_response: false,
             was_resent: false,
@@ -301,6 +303,7 @@ impl Deeds {
             error: code
                 .filter(|code| code.is_error())
                 .map(|code| code.name().to_owned()),
+            connection: self.connection,
             ..Change::default()
         });
     }

@@ -175,7 +175,7 @@ fn is_transient(error: ErrorCode) -> bool {
         RequestTimedOut | CorruptMessage => false,
         RebalanceInProgress | IllegalGeneration | StaleMemberEpoch | FencedStateEpoch => true,
         OutOfOrderSequenceNumber | UnknownProducerId | TransactionCoordinatorFenced => true,
-        BrokerNotAvailable | InvalidRecordState => true,
+        BrokerNotAvailable | InvalidRecordState | InvalidUpdateVersion => true,
         _ => error.is_retriable(),
     }
 }

@@ -10,7 +10,7 @@ use kavka_network::ConnectionLimits;
 use kavka_quota::{ClientQuotas, address};
 use kavka_telemetry::error;
 
-pub(super) struct QuotaPublisher {
+pub(crate) struct QuotaPublisher {
     pub quotas: Arc<ClientQuotas>,
     pub connection_limits: ConnectionLimits,
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::dynamic_config::stored_configs;
+use crate::dynamic_config::stored_configs;
 use kavka_config::{CurrentConfig, KafkaConfig, dynamic_config};
 use kavka_metadata::lifecycle::broker_lifecycle_manager::BrokerLifecycleManager;
 use kavka_metadata::{MetadataDelta, MetadataImage, MetadataPublisher};
 
 /// This publisher must be installed after the publisher that updates `current`.
-pub(super) struct CordonPublisher {
+pub(crate) struct CordonPublisher {
     pub current: Arc<CurrentConfig>,
     pub directory_ids: Vec<(PathBuf, Uuid)>,
     pub lifecycle: BrokerLifecycleManager,
@@ -20,7 +20,7 @@ pub(super) struct CordonPublisher {
 impl CordonPublisher {
     /// The first heartbeats leave before any publisher runs. Without this report they would name no cordoned
     /// directory, and so lift a cordon that is in force.
-    pub(super) fn report_before_publishing(&self, image: &MetadataImage) {
+    pub(crate) fn report_before_publishing(&self, image: &MetadataImage) {
         let file = self.current.file();
         let [cluster_default, own] = stored_configs(image, file.node_id);
         self.report(&dynamic_config::effective(file, cluster_default, own).config);

@@ -12,7 +12,7 @@ use kavka_collections::stable_sort::CollectByInsert;
 use kavka_config::KafkaConfig;
 use kavka_metadata::{MetadataDelta, MetadataImage, MetadataPublisher};
 
-pub(super) struct PeerNames(pub Arc<KafkaConfig>);
+pub(crate) struct PeerNames(pub Arc<KafkaConfig>);
 
 impl MetadataPublisher for PeerNames {
     fn name(&self) -> &'static str {

@@ -1,0 +1,100 @@
+//! The settings of self-healing, and what the broker that does it reports. Pure.
+
+use serde::{Deserialize, Serialize};
+
+use super::node_report::Partition;
+
+pub const SELF_HEALING: &str = "kavka.self.healing";
+/// The cluster-wide config that lists the moves and throttles of self-healing. Its value is a revision, a
+/// space and JSON.
+pub const JOURNAL: &str = "kavka.self.healing.journal";
+pub const HEALER_CLIENT_ID: &str = "kavka-self-healing";
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum HealingMode {
+    On,
+    /// It only says what it would do.
+    DryRun,
+    #[default]
+    #[serde(other)]
+    Off,
+}
+
+impl HealingMode {
+    /// `text` is a value of [`SELF_HEALING`].
+    pub fn of(text: &str) -> Self {
+        match text {
+            "on" => Self::On,
+            "dry-run" => Self::DryRun,
+            _ => Self::Off,
+        }
+    }
+}
+
+/// All but `mode` is empty unless the broker `is_elected`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HealingReport {
+    pub mode: HealingMode,
+    pub is_elected: bool,
+    pub tasks: Vec<HealingTask>,
+    /// The partitions that it is moving. After it was switched off, these are the moves that must go on.
+    pub moving: Vec<Partition>,
+    /// Its throttle, while it moves anything.
+    pub bytes_per_second: Option<u64>,
+    /// Why its rounds fail, if they have done so for a while.
+    pub failure: Option<String>,
+}
+
+/// Something that self-healing does, or would like to do, for one broker.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct HealingTask {
+    pub purpose: HealingPurpose,
+    pub broker: i32,
+    pub stage: HealingStage,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HealingPurpose {
+    RebuildBroker,
+    RebuildDisk,
+    RelieveDisk,
+    /// The broker is nearly empty, or one of its disks is.
+    Fill,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HealingStage {
+    /// It begins at this time of the broker's clock, unless the need ends before.
+    Due { at_ms: i64 },
+    /// `reason` is one or more sentences.
+    Waiting { reason: String },
+    /// This much is left to move.
+    Running { partitions: usize, bytes: u64 },
+    /// This much would be moved now, if the mode were `On`.
+    Proposed { partitions: usize, bytes: u64 },
+}
+
+impl HealingTask {
+    /// Completes the sentence "Self-healing will ...".
+    pub fn aim(&self) -> String {
+        let broker = self.broker;
+        match self.purpose {
+            HealingPurpose::RebuildBroker => format!("rebuild the replicas of broker {broker}"),
+            HealingPurpose::RebuildDisk => {
+                format!("rebuild the replicas of the failed disk of broker {broker}")
+            }
+            HealingPurpose::RelieveDisk => format!("relieve the nearly full disk of broker {broker}"),
+            HealingPurpose::Fill => format!("fill broker {broker} and its disks"),
+        }
+    }
+}
+
+/// The revision in a value of [`JOURNAL`]. It is 0 before the first write.
+pub fn revision_of(journal: Option<&str>) -> u64 {
+    let revision = journal.and_then(|text| text.split_once(' ')?.0.parse().ok());
+    revision.unwrap_or(0)
+}
