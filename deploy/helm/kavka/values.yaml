@@ -40,6 +40,10 @@ config: {}
 #  num.partitions: 6
 #  log.retention.hours: 72
 
+# on, dry-run or off: whether the cluster rebuilds a dead broker's replicas, fills new brokers and relieves full
+# disks. If it is empty, a new cluster begins with on, and an upgrade changes nothing.
+selfHealing: ""
+
 # Adds the internal topics, _schemas and _kavka_mirrors to kavka.protected.topics, so that no request deletes them.
 protectInternalTopics: true
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from control_plane import ControlPlane
 from release import Release
-from tools import attempt
+from tools import attempt, wait_until
 
 from load import PARTITIONS, Ledger
 
@@ -18,6 +18,11 @@ def install(kubernetes: ControlPlane, namespace: str, **values: object) -> tuple
     ledger = Ledger("ledger", {"bootstrap.servers": f"{release.bootstrap_host}:9092"})
     ledger.write()
     return release, ledger
+
+
+def _wait_for_healing(release: Release, mode: str) -> None:
+    describe = ("configs", "--describe", "--broker-defaults")
+    wait_until(f"self-healing is {mode}", lambda: f" kavka.self.healing={mode} " in release.kavka(*describe))
 
 
 def _uids(release: Release) -> set[str]:
@@ -47,6 +52,7 @@ def three_nodes(kubernetes: ControlPlane) -> Iterator[str]:
     yield "install three nodes"
     release, ledger = install(kubernetes, "three")
     assert sorted(release.voters()) == [0, 1, 2]
+    _wait_for_healing(release, "on")
     yield "upgrade under load"
     _roll(release, ledger)
     for node, pod in enumerate(CONTROLLERS):
@@ -74,8 +80,10 @@ def broker_sets(kubernetes: ControlPlane) -> Iterator[str]:
     yield "install three nodes and a broker set"
     sets = {"a": {"firstId": 100, "replicas": 1, "rack": "a"}}
     release, ledger = install(kubernetes, "sets", brokerSets=sets)
-    yield "add a set without a restart, and balance"
+    yield "switch self-healing off and add a set, without a restart, and balance"
     before = _uids(release)
+    release.deploy(selfHealing="off")
+    _wait_for_healing(release, "off")
     release.deploy(brokerSets=sets | {"b": {"firstId": 200, "replicas": 1, "rack": "b"}})
     assert before < _uids(release)
     release.kavka("balance", "--execute")

@@ -38,13 +38,13 @@ SHARED = {"extraVolumes": [CLAIM], "extraVolumeMounts": [MOUNT]}
 # Values, and the digest of their StatefulSets. With any other StatefulSets, an upgrade of the chart alone
 # would roll the pods, which needs a step in upgrading.md.
 RELEASED: list[tuple[Values, str]] = [
-    ({}, "f753825b94da0b7e"),
-    (EVERYTHING, "94c8c6a46158c53f"),
-    ({"config": {"kavka.remote.storage.url": S3["url"], SECRET_KEY: "${env:KEY}"}}, "6a9aa545c6ee37c9"),
-    ({"external": NODE_PORTS | {"firstNodePort": 40000}}, "c9d47b28fdbd0685"),
+    ({}, "9db29b31d915748b"),
+    (EVERYTHING, "4dc09096bbaa9d43"),
+    ({"config": {"kavka.remote.storage.url": S3["url"], SECRET_KEY: "${env:KEY}"}}, "a93882a30fc9a053"),
+    ({"external": NODE_PORTS | {"firstNodePort": 40000}}, "aa828b0cd089c0f0"),
 ]
 # `helm upgrade --reuse-values` from the chart of 0.2.0 leaves these out.
-NEWER_KEYS = ["protectInternalTopics", "networkPolicy"]
+NEWER_KEYS = ["protectInternalTopics", "networkPolicy", "selfHealing"]
 
 # The values of each option, and texts that they must add to the rendering.
 OPTIONS: list[tuple[Values, list[str]]] = [
@@ -74,6 +74,7 @@ OPTIONS: list[tuple[Values, list[str]]] = [
     ),
     ({"config": {"kavka.protected.topics": "orders"}}, [",_schemas,_kavka_mirrors,orders\n"]),
     ({"config": {"kavka.protected.topics": "a"}, "protectInternalTopics": False}, ["protected.topics=a\n"]),
+    ({"config": {"leader.imbalance.check.interval.seconds": 5}}, ["check.interval.seconds=5\n"]),
     ({"controllers": {"mayFound": False}}, ["auto.found.enable=false"]),
     ({"external": OUTSIDE | {"allocateLoadBalancerNodePorts": False}}, ["NodePorts: false"]),
     ({"scram": SCRAM, "external": OUTSIDE | {"allowUnencrypted": True}}, ["NodePorts: true"]),
@@ -165,6 +166,8 @@ REFUSALS: list[tuple[Values, str]] = [
     ({"mirrors": [{"name": "msk"}]}, "secretName"),
     ({"image": {"repository": "kavka", "tag": "1"}}, "image is one text"),
     ({"config": {"num": {"partitions": 6}}}, "config.num\\.partitions=6"),
+    ({"config": {"kavka.self.healing": "on"}}, "Set selfHealing"),
+    ({"selfHealing": "always"}, "selfHealing"),
     ({"replicas": 3}, "'replicas' not allowed"),
     ({"clusterId": "my-cluster"}, "clusterId"),
     ({"controllers": {"replicas": 2}}, "must be odd"),
@@ -376,6 +379,19 @@ def _check_record() -> None:
         assert {"kavka", "kavka-access"} <= _having("kavka-applied, optional: true", _workloads(given))
 
 
+def _check_self_healing() -> None:
+    """Only the founder of a cluster reads the default, and the job stores only what the user has chosen."""
+    default = _render({})
+    assert "\n    kavka.self.healing=" not in default
+    assert "\n    leader.imbalance.check.interval.seconds=30\n" in default
+    for given, chosen in ((None, ""), ("", ""), (True, "on"), (False, "off"), ("dry-run", "dry-run")):
+        values = {"selfHealing": given, "acls": {"add": [["--cluster"]]}} | TLS
+        rendering = _render(values)
+        assert f'  self-healing: "{chosen or "on"}"' in rendering
+        assert re.search(rf'- access\s+- "{chosen}"\s+- "--cluster"', rendering), given
+    assert _digest({"selfHealing": "off"}) == _digest({}), "A change of the mode would roll the nodes."
+
+
 def _check_warnings() -> None:
     """The chart cannot know a cluster's range of node ports."""
     text = json.dumps({"image": "kavka:test", "external": NODE_PORTS} | HIGH_IDS)
@@ -405,6 +421,7 @@ def check_all() -> None:
     _check_backups()
     _check_network_policy()
     _check_record()
+    _check_self_healing()
     _check_warnings()
     _check_passwords()
 

@@ -54,6 +54,10 @@ write_profile() {
   } >/run/kavka/default.properties
 }
 
+store_healing_mode() {
+  kavka configs --alter --broker-defaults --add-config "kavka.self.healing=$1"
+}
+
 # Prints the addresses of all pods, as far as this pod's name server knows them.
 pod_addresses() {
   getent ahosts "$NODES_DOMAIN." | awk '$2 == "STREAM" { print $1 }' | sort

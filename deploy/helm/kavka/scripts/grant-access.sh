@@ -1,5 +1,6 @@
 #!/bin/bash
-# grant-access.sh [FLAG... ;]...: sets the password of each user in /mnt/users, and adds an ACL for each list of flags.
+# grant-access.sh HEALING [FLAG... ;]...: stores the mode of self-healing, unless HEALING is empty.
+# It sets the password of each user in /mnt/users, and adds an ACL for each list of flags.
 # Then it removes the users and ACLs that /mnt/applied has from the last install or upgrade, and that are gone now.
 # shellcheck source-path=SCRIPTDIR source=common.sh
 source /mnt/chart/common.sh
@@ -10,6 +11,9 @@ until kavka metadata-quorum describe --status >/dev/null; do sleep 2; done
 
 # The pods may be rolling meanwhile.
 echo default.api.timeout.ms=120000 >>/run/kavka/default.properties
+
+if [ -n "$1" ]; then store_healing_mode "$1"; fi
+shift
 
 # add_acls MODE [FLAG... ;]...: adds the ACLs unless MODE is --dry-run. It prints a line of flags for each single
 # one, separated by tabs.

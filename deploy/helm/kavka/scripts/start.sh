@@ -12,6 +12,9 @@ rm -rf /run/kavka/{queue,waiting,addresses}
 shared=/mnt/chart/$1.properties
 host=$POD_NAME.$NODES_DOMAIN
 roles=$(grep '^process\.roles=' "$shared")
+data=/var/lib/kafka/data
+has_new_volume=true
+if [ -e "$data/meta.properties" ]; then has_new_volume=false; fi
 
 advertised=()
 if [[ $roles == *broker* ]]; then advertised+=("INTERNAL://$host:9092"); fi
@@ -26,7 +29,7 @@ print_shared() {
     cat "$shared"
     return
   fi
-  if [ ! -e /var/lib/kafka/data/meta.properties ]; then
+  if $has_new_volume; then
     echo "This volume is new, but the cluster $CLUSTER_ID is not, so this controller founds no quorum. For a new," \
       "empty cluster, delete the ConfigMap ${BOOTSTRAP_HOST%%.*}-applied, and then all volumes and pods." >&2
   fi
@@ -66,6 +69,28 @@ while true; do
   cmp -s /run/kavka/addresses{.new,} || mv /run/kavka/addresses{.new,} || true
   sleep 5 || true
 done &
+
+# Self-healing begins only in a new cluster. The templates cannot tell that from an old one, because Argo CD renders
+# each upgrade as an install. So the pod that founds the quorum stores the mode in the cluster, where it stays.
+store_first_healing_mode() {
+  local mark=$data/.kavka_just_founded stored
+  if $has_new_volume; then
+    until [ -e "$data/meta.properties" ]; do sleep 1 || true; done
+    # A controller that joins a quorum is formatted without voters.
+    if grep -qsF "$host" "$data/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint"; then
+      touch "$mark"
+    fi
+  fi
+  while [ -e "$mark" ]; do
+    if stored=$(kavka configs --describe --broker-defaults 2>/dev/null) &&
+      { [[ $stored == *' kavka.self.healing='* ]] || store_healing_mode "$(</mnt/chart/self-healing)"; }; then
+      rm "$mark"
+    else
+      sleep 2 || true
+    fi
+  done
+}
+if [ "$NODE_ID" = 0 ]; then store_first_healing_mode & fi
 
 # A new controller is formatted with the SCRAM user of its own login, so no argument has a password.
 kavka docker-run &

@@ -21,7 +21,14 @@
   "transaction.state.log.min.isr" $inSync
   "share.coordinator.state.topic.min.isr" $inSync
   "initial.broker.registration.timeout.ms" 2147483647
+  "leader.imbalance.check.interval.seconds" 30
   | toJson }}
+{{- end }}
+
+{{/* The mode that the user has chosen, or nothing. YAML reads on and off without quotes as true and false. */}}
+{{- define "kavka.selfHealing" -}}
+{{- $mode := .Values.selfHealing }}
+{{- if kindIs "bool" $mode }}{{ ternary "on" "off" $mode }}{{ else }}{{ $mode | default "" }}{{ end }}
 {{- end }}
 
 {{/* The settings that tieredStorage stands for, as JSON. */}}

@@ -8,6 +8,8 @@ data:
   # Running pods see a change of this list, so a new broker restarts no other.
   nodes: |
     {{- include "kavka.nodeList" . | trim | nindent 4 }}
+  # The mode with which a new cluster begins.
+  self-healing: {{ include "kavka.selfHealing" . | default "on" | quote }}
   {{- range include "kavka.sets" . | fromJsonArray }}
   {{ .key }}.properties: |
     {{- include "kavka.serverProperties" (list $ .) | trim | nindent 4 }}

@@ -23,7 +23,8 @@
 {{- range .Values.acls.add }}{{ $flags = concat $flags . (list ";") }}{{ end }}
 ---
 {{ include "kavka.job" (dict "root" . "name" "access" "hooks" $after
-  "script" "scripts/grant-access.sh" "arguments" $flags "users" .Values.scram.users) }}
+  "script" "scripts/grant-access.sh" "arguments" (prepend $flags (include "kavka.selfHealing" .))
+  "users" .Values.scram.users) }}
 ---
 # This is written once that job has found the quorum and succeeded. It outlives the release, as the volumes do.
 apiVersion: v1

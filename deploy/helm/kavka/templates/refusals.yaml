@@ -85,6 +85,9 @@
   {{- if regexMatch (printf "^(listener\\.name\\..*\\.)?(%s)$" (join "|" $ownKeys)) $key }}
     {{- fail (printf "config: the chart sets %s itself, from its other values." $key) }}
   {{- end }}
+  {{- if eq $key "kavka.self.healing" }}
+    {{- fail "config: the cluster's stored value would overrule kavka.self.healing. Set selfHealing instead." }}
+  {{- end }}
   {{- if and (kindIs "float64" $value) (gt (float64 $value) 9007199254740991.0) }}
     {{- fail (printf "config: put the value of %s in quotes, because Helm rounds so large a number." $key) }}
   {{- end }}
