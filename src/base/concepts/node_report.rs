@@ -71,14 +71,20 @@ pub struct NodeReport {
     /// The directory of the metadata log, if its reserve is used up too, so that the node stores no metadata.
     pub full_metadata_dir: Option<String>,
     pub delays: Delays,
+    pub produce_waits: ProduceWaits,
+    /// Whether the broker's replication has used up a throttle's rate in the last seconds. An older node does
+    /// not say.
+    pub is_throttle_reached: Option<bool>,
     /// True if the broker has `kavka.durable.acks.enable=false`.
     pub lacks_durable_acks: bool,
     /// From the active controller: how long ago it was elected.
     pub elected_ms_ago: Option<i64>,
     /// From a broker that can heal the cluster, which one under Strimzi or in another program cannot.
     pub self_healing: Option<HealingReport>,
-    /// From a broker: all brokers that are in maintenance.
+    /// All brokers that are in maintenance.
     pub in_maintenance: Vec<i32>,
+    /// False for an older node, which as the active controller ignores that list.
+    pub knows_maintenance: bool,
 }
 
 /// How often a broker was late in the last half minute. That is a trouble only if other brokers were not.
@@ -88,6 +94,17 @@ pub struct Delays {
     pub timers_percent: Option<u32>,
     /// It is `None` if the partitions that the broker leads got few records.
     pub syncs_percent: Option<u32>,
+}
+
+/// The 99th percentile of the time from the arrival of a Produce request until its response. Each is `None`
+/// if the broker had too few requests.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProduceWaits {
+    /// That of the last three seconds.
+    pub recent_micros: Option<u64>,
+    /// That of the last minutes in which no replica moved.
+    pub at_rest_micros: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

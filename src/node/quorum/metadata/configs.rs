@@ -1,9 +1,10 @@
 //! The dynamic configs of each resource. A resource without settings has no entry. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kavka_collections::shared_map::SharedMap;
+use kavka_concepts::maintenance::{MAINTENANCE_BROKERS, brokers_in};
 use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_protocol::records::metadata::ConfigRecord;
 
@@ -23,6 +24,12 @@ impl ConfigsImage {
             .get(&ConfigResource::topic(topic))
             .cloned()
             .unwrap_or_default()
+    }
+
+    pub fn in_maintenance(&self) -> BTreeSet<i32> {
+        let configs = self.get(&ConfigResource::broker_default());
+        let list = configs.and_then(|configs| configs.get(MAINTENANCE_BROKERS));
+        brokers_in(list.map_or("", String::as_str))
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&ConfigResource, &Arc<BTreeMap<String, String>>)> {

@@ -15,9 +15,9 @@ use crate::isr::replica_state::IsrProposal;
 use crate::isr::slowness::Slowness;
 use crate::isr::successors::Successors;
 use crate::metrics::ReplicaCounters;
-use crate::throttle::ReplicationThrottle;
+use crate::throttle::{REPLICATION_CREDIT_MS, ReplicationThrottle};
 use crate::tiering::Tiering;
-use crate::{PartitionKey, ReplicaError, ReplicaManagerConfig};
+use crate::{PartitionKey, ReplicaError, ReplicaManagerConfig, WaitMeter};
 use kavka_concepts::copy_append::MARK_KEY;
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_config::KafkaConfig;
@@ -98,6 +98,7 @@ pub(crate) struct ReplicationContext {
     /// The directories in which the last check has found a write that hangs, and since when it does.
     pub stalled_dirs: Mutex<BTreeMap<Arc<Path>, MonotonicMs>>,
     pub slowness: Mutex<Slowness>,
+    pub wait_meter: Arc<WaitMeter>,
     pub leader_throttle: Mutex<ReplicationThrottle>,
     pub follower_throttle: Mutex<ReplicationThrottle>,
     /// What heartbeats tell the controller about the logs of partitions that have no leader.
@@ -118,7 +119,8 @@ impl ReplicationContext {
         let cache = metadata.clone();
         logs.set_own_limits(move |topic| cache.load().configs.topic_overrides(topic).contains_key(MARK_KEY));
         let replication = &config.replication;
-        let throttle = || Mutex::new(ReplicationThrottle::new(replication.throttle_window_ms));
+        let window_ms = replication.throttle_window_ms;
+        let throttle = || Mutex::new(ReplicationThrottle::new(window_ms, REPLICATION_CREDIT_MS));
         Self {
             node_id: config.node_id,
             lag_time_max_ms: config.replica_lag_time_max_ms,
@@ -139,6 +141,7 @@ impl ReplicationContext {
             check_list: CheckList::default(),
             stalled_dirs: Mutex::default(),
             slowness: Mutex::default(),
+            wait_meter: Arc::default(),
             leader_throttle: throttle(),
             follower_throttle: throttle(),
             log_reports: Arc::default(),

@@ -14,7 +14,7 @@
 //! | partitions without a leader | `leaderless/` |
 //! | stalled disks, and moves between log directories | `log_dirs/` |
 //! | tiered storage | `tiering/` |
-//! | what the broker reports of itself | `metrics` and `troubles` |
+//! | what the broker reports of itself | `metrics`, `troubles` and `produce_waits` |
 //! | producer ids from the controller | `producer_ids` |
 //! | this broker as a producer to any partition | `broker_producer` |
 //!
@@ -41,6 +41,7 @@ pub(crate) mod leaderless;
 pub mod log_dirs;
 mod metrics;
 mod partition;
+mod produce_waits;
 mod producer_ids;
 mod replication;
 pub mod sessions;
@@ -58,6 +59,7 @@ pub use error::ReplicaError;
 pub use fetch::{DivergingEpoch, FetchParams, FetchPartition, FetchPartitionData, OffsetResult, OffsetSpec};
 pub use hosting::replica_manager::{ReplicaManager, ReplicaManagerConfig, TopicLogConfig};
 pub use partition::{LeaderOffsets, Partition, PartitionListener, PartitionRead, ReadLimits};
+pub use produce_waits::WaitMeter;
 pub use producer_ids::{
     ControllerProducerIdAllocator, ProducerIdAllocator, ProducerIdBlock, ProducerIdManager,
 };

@@ -183,8 +183,8 @@ impl ReplicaManager {
         can_withdraw: bool,
         answers: &Answers,
     ) {
-        let successor = partition.state().successor();
-        let has_shown_life = successor.and_then(|id| answers.get(&id).copied());
+        let successor = (!answers.is_empty()).then(|| self.successor(partition));
+        let has_shown_life = successor.and_then(|id| answers.get(&id?).copied());
         let followers = match partition.silent_followers() {
             SilentFollowers::MustShowLife if has_shown_life == Some(false) => SilentFollowers::AreToBlame,
             followers => followers,
@@ -203,6 +203,11 @@ impl ReplicaManager {
         {
             self.hand_over(partition, action);
         }
+    }
+
+    fn successor(&self, partition: &Partition) -> Option<i32> {
+        let in_maintenance = self.metadata.load().configs.in_maintenance();
+        partition.state().successor(&in_maintenance)
     }
 
     /// Leaves the ISR of a partition whose log could not be created on a full disk, so that writes go on.
@@ -235,7 +240,7 @@ impl ReplicaManager {
         let name = partition.topic_partition();
         match action {
             HandoverAction::AskSuccessor => {
-                if let Some(id) = partition.state().successor() {
+                if let Some(id) = self.successor(partition) {
                     self.context.successors.ask(id);
                 }
                 return;

@@ -5,7 +5,12 @@
 
 use kavka_io::clock::MonotonicMs;
 
-const USUAL_CREDIT_MS: i64 = 1_000;
+/// What was credited passes at full speed, when a move begins or the rate changes, and producers feel that.
+/// So this covers only a pause of the fetcher and a fetch.
+pub(crate) const REPLICATION_CREDIT_MS: i64 = 250;
+pub(crate) const TIERING_CREDIT_MS: i64 = 1_000;
+/// The rate counts as reached for this long after it was exceeded.
+const REACHED_MS: i64 = 3_000;
 
 #[derive(Debug)]
 pub(crate) struct ReplicationThrottle {
@@ -14,27 +19,30 @@ pub(crate) struct ReplicationThrottle {
     window_ms: i64,
     /// Unused time is credited up to this long, so that the pauses between fetches do not lower the rate.
     credit_ms: i64,
+    /// The longest time for which a fetch may have been held back at this rate. It is credited too.
+    waited_ms: i64,
     /// The time at which the recorded bytes would have passed at the allowed rate.
     exceeded_until_ms: f64,
+    reached_until_ms: MonotonicMs,
 }
 
 impl ReplicationThrottle {
-    pub fn new(window_ms: i64) -> Self {
+    pub fn new(window_ms: i64, credit_ms: i64) -> Self {
         Self {
             bytes_per_second: None,
             window_ms,
-            credit_ms: USUAL_CREDIT_MS,
+            credit_ms,
+            waited_ms: 0,
             exceeded_until_ms: 0.0,
+            reached_until_ms: MonotonicMs::MIN,
         }
     }
 
     /// `None` means no limit. A new rate takes effect at once.
     pub fn set_rate(&mut self, bytes_per_second: Option<u64>) {
         if self.bytes_per_second != bytes_per_second {
-            *self = Self {
-                bytes_per_second,
-                ..Self::new(self.window_ms)
-            };
+            (self.bytes_per_second, self.exceeded_until_ms) = (bytes_per_second, 0.0);
+            self.waited_ms = 0;
         }
     }
 
@@ -42,16 +50,23 @@ impl ReplicationThrottle {
         let Some(rate) = self.bytes_per_second else { return };
         let start_ms = self
             .exceeded_until_ms
-            .max((now_ms - self.credit_ms).since_start() as f64);
+            .max((now_ms - self.credit_ms.max(self.waited_ms)).since_start() as f64);
         let duration_ms = bytes as f64 * 1_000.0 / rate.max(1) as f64;
         let window_end_ms = now_ms.saturating_add(self.window_ms).since_start() as f64;
         self.exceeded_until_ms = (start_ms + duration_ms).min(window_end_ms);
+        if self.is_exceeded(now_ms) {
+            self.reached_until_ms = now_ms + REACHED_MS;
+        }
+    }
+
+    pub fn is_reached(&self, now_ms: MonotonicMs) -> bool {
+        now_ms < self.reached_until_ms || self.is_exceeded(now_ms)
     }
 
     /// Like `is_exceeded`, for a leader. A fetch that it holds back sleeps for as long as the follower has
     /// chosen, so the credit grows to make up for that.
     pub(crate) fn holds_back_fetch(&mut self, now_ms: MonotonicMs, max_wait_ms: u64) -> bool {
-        self.credit_ms = self.credit_ms.max(self.window_ms.min(max_wait_ms as i64));
+        self.waited_ms = self.waited_ms.max(self.window_ms.min(max_wait_ms as i64));
         self.is_exceeded(now_ms)
     }
 
@@ -73,9 +88,26 @@ mod throttle_test {
     use super::*;
 
     #[test]
+    fn new_rate_lets_only_a_short_burst_pass() {
+        let mut throttle = ReplicationThrottle::new(11_000, REPLICATION_CREDIT_MS);
+        let now_ms = MonotonicMs::at(60_000);
+        for rate in [1_000, 4_000] {
+            throttle.set_rate(Some(rate));
+            let mut bytes = 0;
+            while !throttle.is_exceeded(now_ms) {
+                throttle.record(now_ms, 10);
+                bytes += 10;
+            }
+            assert_eq!(bytes, rate / 4 + 10);
+        }
+        assert!(throttle.is_reached(now_ms + 1_000) && !throttle.is_reached(now_ms + REACHED_MS));
+    }
+
+    #[test]
     fn follower_gets_the_rate_however_long_its_fetches_wait() {
         for wait_ms in [100, 500, 5_000] {
-            let (mut throttle, mut now_ms, mut bytes) = (ReplicationThrottle::new(11_000), 0, 0);
+            let mut throttle = ReplicationThrottle::new(11_000, REPLICATION_CREDIT_MS);
+            let (mut now_ms, mut bytes) = (0, 0);
             throttle.set_rate(Some(1_000));
             while now_ms <= 100_000 {
                 if throttle.holds_back_fetch(MonotonicMs::at(now_ms), wait_ms) {

@@ -47,6 +47,12 @@ impl ReplicaManager {
         self.context.slowness.lock().delays()
     }
 
+    pub fn is_throttle_reached(&self) -> bool {
+        let throttles = [&self.context.leader_throttle, &self.context.follower_throttle];
+        let now_ms = self.context.now_ms();
+        throttles.iter().any(|it| it.lock().is_reached(now_ms))
+    }
+
     /// A leader can have several fetchers, and is added once.
     fn add_leaders_out_of_reach(&self, list: &mut TroubleList) {
         let mut leaders = BTreeMap::new();

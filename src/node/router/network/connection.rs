@@ -31,13 +31,14 @@ use super::connection_quota::{RequestBytes, Usage};
 use super::frame::{Frame, FrameError, FrameReader};
 use super::login::{ExpiringSession, ListenerLogin};
 use super::peer_watch::PeerWatch;
-use super::pending::{InFlightLimits, PendingAnswers};
+use super::pending::{Handled, InFlightLimits, PendingAnswers};
 use super::request_metrics::{RequestMetrics, TimedRequest};
 use super::sendfile::write_frame;
 use kavka_activity::clients::{OpenTally, Tally};
 use kavka_activity::trail;
 use kavka_api::{Answer, ConnectionContext, EncodeError, LastContext, RequestError, ResponseFrame};
 use kavka_io::seldom::Seldom;
+use kavka_protocol::ApiKey;
 use kavka_quota::Mute;
 use kavka_security::Socket;
 use kavka_security::tls::{HandshakeError, ListenerTls};
@@ -178,6 +179,7 @@ impl ServedConnection {
         let max_idle = self.max_idle;
         let activity = Activity::new(self.bytes_moved.clone(), usage.clone());
         let mut pending = PendingAnswers::new(self.in_flight);
+        pending.wait_meter = router.map(|router| router.broker().replica_manager.wait_meter().clone());
         let closed = async {
             match &open {
                 Some(OpenTally(tally)) => tally.closed_by_administrator().await,
@@ -297,8 +299,7 @@ impl ServedConnection {
                         return Ok(());
                     };
                     activity.touch();
-                    self.handle(&mut dispatcher, frame, pending, activity.last()).await?;
-                    activity.touch();
+                    self.handle(&mut dispatcher, frame, pending, activity).await?;
                 }
             }
         }
@@ -311,13 +312,14 @@ impl ServedConnection {
         self.reader.is_amid_frame() || pin!(self.stream.readable_for_one_task()).poll(context).is_ready()
     }
 
-    /// Handles a request up to the end of its first stage, and queues its answer.
+    /// Handles a request up to the end of its first stage, and queues its answer. The last activity is the
+    /// request's arrival, and afterwards that of a request which has come with it.
     async fn handle(
         &mut self,
         dispatcher: &mut Dispatcher<'_>,
         frame: Frame,
         pending: &mut PendingAnswers,
-        arrived: Instant,
+        activity: &Activity,
     ) -> Result<(), ConnectionEnd> {
         if self.tally.as_ref().is_some_and(|tally| tally.is_revoked()) {
             return Err(ConnectionEnd::Revoked);
@@ -331,16 +333,22 @@ impl ServedConnection {
             self.finish(pending).await?;
             // The kept context has the old principal, and would keep the login from storing the new one.
             dispatcher.last_context = LastContext::counting_in(self.tally.clone());
-            return self.log_in(Some(bytes)).await;
+            return self.log_in(Some(bytes)).await.map(|()| _ = activity.touch());
         }
         self.request_bytes
             .set_complete(bytes.len() + self.reader.held_bytes());
+        let arrived = activity.last();
+        let is_produce = bytes.starts_with(&ApiKey::Produce.code().to_be_bytes());
         let mut timed = self.metrics.is_some().then(|| TimedRequest::new(&bytes, arrived));
         // The watch ends a waiting fetch, join or sync without an answer if the peer closes the connection.
         let watch = PeerWatch::of(&self.context, &bytes);
         let answer = self
             .run_first_stage(dispatcher, &watch, bytes, timed.as_mut(), pending)
             .await?;
+        let handled = Handled {
+            at: activity.touch(),
+            produce_arrived: is_produce.then_some(arrived),
+        };
         // An answer that still waits keeps no part of its request. What was read behind it stays counted.
         drop(memory);
         self.request_bytes.release();
@@ -366,16 +374,21 @@ impl ServedConnection {
             timed.throttle = mute.as_ref().map(|mute| mute.duration).unwrap_or_default();
             self.note_handled(timed, &answer);
         }
-        pending.push(answer, dispatcher.last_context.take_idempotent_partition());
+        pending.push(
+            answer,
+            handled,
+            dispatcher.last_context.take_idempotent_partition(),
+        );
         if has_deliveries {
             self.write_ready(pending).await?;
             // Without this, dropping the watch would make the records available again.
             watch.confirm();
         }
-        match mute {
-            Some(mute) => Box::pin(self.stay_muted(mute, pending)).await,
-            None => Ok(()),
+        if let Some(mute) = mute {
+            Box::pin(self.stay_muted(mute, pending)).await?;
+            activity.touch();
         }
+        Ok(())
     }
 
     /// Runs the handler, and meanwhile writes earlier answers as they become ready. Returns `None` if `watch`
@@ -448,8 +461,7 @@ impl ServedConnection {
                 break;
             };
             bytes += frame.bytes.len();
-            self.handle(dispatcher, frame, pending, activity.last()).await?;
-            activity.touch();
+            self.handle(dispatcher, frame, pending, activity).await?;
         }
         Ok(())
     }
@@ -550,7 +562,7 @@ impl Activity {
         }
     }
 
-    fn touch(&self) {
+    fn touch(&self) -> Instant {
         let now = Instant::now();
         let mut times = self.times.lock();
         times.last = now;
@@ -559,6 +571,7 @@ impl Activity {
             times.first_of_turn = now;
         }
         self.usage.touch(now);
+        now
     }
 
     fn last(&self) -> Instant {

@@ -10,6 +10,7 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use tokio::time::Instant;
 use super::connection::PENDING_ANSWERS_MAX;
 use kavka_api::{Answer, BoxFuture, EncodeError, ResponseFrame};
 use kavka_config::KafkaConfig;
-use kavka_replica::PartitionKey;
+use kavka_replica::{PartitionKey, WaitMeter};
 
 /// How many small answers are held back to be sent by one call. Producers keep five requests in flight; if
 /// all five were answered at once, client and broker would take turns at being idle.
@@ -76,8 +77,32 @@ impl InFlightLimits {
 
 enum PendingAnswer {
     Ready(ResponseFrame),
-    /// An answer that is not ready yet, with the time at which its wait began.
-    Later(Instant, BoxFuture<Result<ResponseFrame, EncodeError>>),
+    Later(Handled, BoxFuture<Result<ResponseFrame, EncodeError>>),
+}
+
+/// The times of a request whose first stage is over.
+#[derive(Clone, Copy)]
+pub(super) struct Handled {
+    /// The end of that stage, from which on an answer that is not ready waits.
+    pub at: Instant,
+    /// When the request arrived, if it is a Produce.
+    pub produce_arrived: Option<Instant>,
+}
+
+impl Handled {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn now() -> Self {
+        Self {
+            at: Instant::now(),
+            produce_arrived: None,
+        }
+    }
+
+    fn count_wait(self, meter: Option<&WaitMeter>, ready: Instant) {
+        if let (Some(meter), Some(arrived)) = (meter, self.produce_arrived) {
+            meter.record(ready - arrived);
+        }
+    }
 }
 
 pub(super) struct PendingAnswers {
@@ -85,6 +110,7 @@ pub(super) struct PendingAnswers {
     queue: VecDeque<(PendingAnswer, Option<PartitionKey>)>,
     limits: InFlightLimits,
     usual_wait: Duration,
+    pub wait_meter: Option<Arc<WaitMeter>>,
 }
 
 impl PendingAnswers {
@@ -93,6 +119,7 @@ impl PendingAnswers {
             queue: VecDeque::new(),
             limits,
             usual_wait: Duration::ZERO,
+            wait_meter: None,
         }
     }
 
@@ -100,10 +127,18 @@ impl PendingAnswers {
         self.queue.is_empty()
     }
 
-    pub(super) fn push(&mut self, answer: Answer, idempotent_partition: Option<PartitionKey>) {
+    pub(super) fn push(
+        &mut self,
+        answer: Answer,
+        handled: Handled,
+        idempotent_partition: Option<PartitionKey>,
+    ) {
         let answer = match answer {
-            Answer::Ready(frame) => PendingAnswer::Ready(frame),
-            Answer::Later(later) => PendingAnswer::Later(Instant::now(), later),
+            Answer::Ready(frame) => {
+                handled.count_wait(self.wait_meter.as_deref(), handled.at);
+                PendingAnswer::Ready(frame)
+            }
+            Answer::Later(later) => PendingAnswer::Later(handled, later),
             Answer::Nothing => return,
         };
         self.queue.push_back((answer, idempotent_partition));
@@ -123,7 +158,7 @@ impl PendingAnswers {
     pub(super) fn timeliness(&self) -> impl Fn() -> bool + use<> {
         let late_at = self.queue.iter().find_map(|(answer, _)| match answer {
             PendingAnswer::Ready(_) => None,
-            PendingAnswer::Later(since, _) => Some(*since + self.limits.patience(self.usual_wait)),
+            PendingAnswer::Later(handled, _) => Some(handled.at + self.limits.patience(self.usual_wait)),
         });
         move || late_at.is_none_or(|late_at| Instant::now() < late_at)
     }
@@ -163,11 +198,13 @@ impl PendingAnswers {
     pub(super) async fn front_ready(&mut self) -> Result<(), EncodeError> {
         poll_fn(|context| {
             for (answer, _) in &mut self.queue {
-                if let PendingAnswer::Later(since, later) = answer {
+                if let PendingAnswer::Later(handled, later) = answer {
                     let Poll::Ready(frame) = later.as_mut().poll(context)? else {
                         break;
                     };
-                    self.usual_wait = self.limits.usual_wait_after(self.usual_wait, since.elapsed());
+                    let now = Instant::now();
+                    handled.count_wait(self.wait_meter.as_deref(), now);
+                    self.usual_wait = self.limits.usual_wait_after(self.usual_wait, now - handled.at);
                     *answer = PendingAnswer::Ready(frame);
                 }
             }

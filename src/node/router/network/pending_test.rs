@@ -4,6 +4,7 @@ use super::*;
 async fn is_timely(pending: &mut PendingAnswers, wait_ms: u64) -> bool {
     pending.push(
         Answer::Later(Box::pin(async { Ok(ResponseFrame::default()) })),
+        Handled::now(),
         None,
     );
     tokio::time::advance(Duration::from_millis(wait_ms)).await;
@@ -37,7 +38,11 @@ fn begun(requests_max: usize, partition_of: fn(i32) -> Option<i32>) -> usize {
     });
     while pending.has_room() {
         let partition = partition_of(pending.queue.len() as i32).map(|index| (Default::default(), index));
-        pending.push(Answer::Later(Box::pin(std::future::pending())), partition);
+        pending.push(
+            Answer::Later(Box::pin(std::future::pending())),
+            Handled::now(),
+            partition,
+        );
     }
     pending.queue.len()
 }

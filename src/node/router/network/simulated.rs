@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::peer_watch::PeerWatch;
-use super::pending::PendingAnswers;
+use super::pending::{Handled, PendingAnswers};
 use super::{InFlightLimits, RequestHandler, wait_for_signal};
 use kavka_api::{ConnectionContext, LastContext, ListenerScope, RequestError, ResponsePart};
 use kavka_io::alarm::with_alarm;
@@ -145,7 +145,9 @@ impl SimConnection {
         match answer {
             // The peer has closed the connection while the request waited.
             None => {}
-            Some(Ok(answer)) => self.pending.push(answer, last.take_idempotent_partition()),
+            Some(Ok(answer)) => self
+                .pending
+                .push(answer, Handled::now(), last.take_idempotent_partition()),
             // The handler wants the connection closed, as after a failed produce with acks=0.
             Some(Err(RequestError::Unanswered(_))) => {
                 self.write_all_pending().await?;

@@ -21,6 +21,7 @@ mod state_machine;
 pub(super) mod task;
 mod updates;
 
+pub(crate) use pool::Duty;
 pub use pool::{FetcherHandle, FetcherPool};
 pub(crate) use state_machine::{
     FetcherAction, FetcherConfig, FollowerPosition, LogChange, LogUpdate, ReplicaFetcher,

@@ -1,4 +1,4 @@
-//! Takes the probes that `slowness` judges. It touches no file.
+//! Takes the probes that `slowness` judges, and those of `produce_waits`. It touches no file.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +22,7 @@ impl ReplicaManager {
             let missed = delay.div_duration_f32(Duration::from_millis(pause_ms));
             self.context.slowness.lock().on_missed_probes(missed as u32);
             let was_timer_late = delay >= Duration::from_millis(TIMER_LATE_MS);
+            self.probe_produce_waits();
             let ends = self.ends_of_busy_logs(turn);
             if !ends.is_empty() {
                 sleep(Duration::from_millis(REPLICA_LATE_MS)).await;

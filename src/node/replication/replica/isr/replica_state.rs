@@ -14,6 +14,7 @@
 //! The high watermark waits for Kafka's maximal ISR, the union of the committed and the proposed one. So it
 //! is right whatever the controller decides. All times are from the monotonic clock.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -252,6 +253,17 @@ impl PartitionState {
         self.isr.contains(&replica_id) || self.proposed_members().iter().any(|(id, _)| *id == replica_id)
     }
 
+    /// True if the high watermark waits for this follower, or will once its fetch at this offset is recorded.
+    /// That begins before the follower is in the ISR.
+    pub(crate) fn is_awaited(&self, replica_id: i32, fetch_offset: i64, now_ms: MonotonicMs) -> bool {
+        let has_caught_up = |follower: &FollowerProgress| {
+            let last_fetch = follower.last_fetch;
+            last_fetch.is_some_and(|it| fetch_offset >= it.leader_end_offset)
+                || follower.was_caught_up_lately(now_ms, self.lag_time_max_ms)
+        };
+        self.is_in_maximal_isr(replica_id) || self.follower(replica_id).is_some_and(has_caught_up)
+    }
+
     pub(crate) fn follower(&self, replica_id: i32) -> Option<&FollowerProgress> {
         self.followers
             .iter()
@@ -339,9 +351,11 @@ impl PartitionState {
     }
 
     /// The follower that the controller would elect if this leader withdrew.
-    pub(crate) fn successor(&self) -> Option<i32> {
-        let mut replicas = self.registration.replicas.iter().copied();
-        replicas.find(|id| self.follower(*id).is_some() && self.isr.contains(id) && !self.is_withdrawn(*id))
+    pub(crate) fn successor(&self, in_maintenance: &BTreeSet<i32>) -> Option<i32> {
+        let replicas = self.registration.replicas.iter().copied();
+        replicas
+            .filter(|id| self.follower(*id).is_some() && self.isr.contains(id) && !self.is_withdrawn(*id))
+            .min_by_key(|id| in_maintenance.contains(id))
     }
 
     pub(crate) fn is_withdrawn(&self, replica_id: i32) -> bool {

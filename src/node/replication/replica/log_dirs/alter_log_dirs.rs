@@ -31,6 +31,7 @@ use kavka_io::threads::{self, Worker};
 use kavka_log::{LogError, LogManager, Retention, UnifiedLog};
 
 use crate::hosting::hosted_partitions::HostedPartition;
+use crate::partition::is_sync_step_done;
 use crate::{Partition, ReplicaError, ReplicaManager};
 use kavka_telemetry::{error, info, warn};
 
@@ -417,6 +418,9 @@ impl ReplicaManager {
         for _ in 0..if had_caught_up { LAST_CHUNKS_MAX } else { 1 } {
             let bytes = partition.copy_to_future(future)?;
             copied += bytes;
+            if is_sync_step_done(future, bytes) {
+                future.flush()?;
+            }
             has_caught_up = bytes == 0 || future.log_end_offset() >= end_offset;
             if has_caught_up {
                 break;
@@ -555,7 +559,6 @@ impl ReplicaManager {
         self.context.dynamic_rate(RATE_CONFIG).map(|rate| rate.max(1))
     }
 
-    #[cfg(test)]
     pub(crate) fn moving_replicas(&self) -> usize {
         self.moves.state.lock().moves.len()
     }

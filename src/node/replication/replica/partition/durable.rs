@@ -4,6 +4,9 @@
 //! cache, because followers do not sync. So it makes them durable before it commits any of them, and before
 //! the replica that has synced them is removed. The controller ends a reassignment that removes replicas only
 //! at a proposal of a leader that stays, and that leader makes none until its log is durable.
+//!
+//! Producers wait for that sync, and for any other large one on their disk. So the followers of a partition
+//! that is being reassigned sync as they go, and so does a copy to another log directory.
 
 use super::Partition;
 use crate::isr::replica_state::PartitionState;
@@ -11,7 +14,26 @@ use kavka_io::switches::{Rule, is_off};
 use kavka_log::{DurableEndListener, UnifiedLog};
 use kavka_metadata::partition::PartitionRegistration;
 
+/// The bytes that a moving replica writes between two syncs.
+const SYNC_STEP_BYTES: i64 = 2 << 20;
+
+/// True if the last `appended_bytes` of this log have completed a step.
+pub(crate) fn is_sync_step_done(log: &UnifiedLog, appended_bytes: usize) -> bool {
+    let position = log.log_end_offset_metadata().relative_position_in_segment;
+    position >= SYNC_STEP_BYTES && position % SYNC_STEP_BYTES < appended_bytes as i64
+}
+
 impl Partition {
+    /// The sync runs in the background. A log that is fetched anew is synced only when it is complete.
+    pub(super) fn sync_while_moving(&self, log: &UnifiedLog, appended_bytes: usize) {
+        if is_sync_step_done(log, appended_bytes)
+            && self.state().registration().is_reassigning()
+            && std::ptr::eq(log, &*self.log())
+        {
+            log.require_durable(log.log_end_offset());
+        }
+    }
+
     /// Comes before `registration` makes this replica the leader. An idle log needs no sync, so that the busy
     /// ones wait less in a failover. But a cancelled reassignment may take the former leader away at once.
     pub(super) fn secure_inherited_records(&self, log: &UnifiedLog, registration: &PartitionRegistration) {

@@ -287,6 +287,7 @@ impl Partition {
             return Err(corrupt("the leader sent a batch of a newer epoch than its own"));
         }
         self.record_fetched_bytes(bytes);
+        self.sync_while_moving(log, bytes);
         Ok(())
     }
 

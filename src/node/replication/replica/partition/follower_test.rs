@@ -7,7 +7,7 @@ use crate::{DivergingEpoch, OffsetSpec};
 use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::sim_disk::SimOperation;
 use kavka_log::FetchIsolation;
-use kavka_protocol::records::metadata::{ConfigRecord, RegisterBrokerRecord};
+use kavka_protocol::records::metadata::{ConfigRecord, PartitionChangeRecord, RegisterBrokerRecord};
 use kavka_record::effort::Allowance;
 use kavka_record::{BatchBuilder, BatchOptions};
 
@@ -223,6 +223,52 @@ fn throttles_hold_back_only_replicas_outside_the_isr() {
             brokers.clock.advance(1_800);
         }
     }
+}
+
+#[test]
+fn leader_throttle_spares_a_follower_for_which_the_high_watermark_waits() {
+    let brokers = Brokers::with_isr(&[1]);
+    let rate = ConfigRecord {
+        resource_type: 4,
+        name: text("leader.replication.throttled.rate"),
+        value: Some(text("1000")),
+        ..Default::default()
+    };
+    let replicas = topic_config("t", "leader.replication.throttled.replicas", "*");
+    brokers.publish(&[rate.into(), replicas]);
+    brokers.node(1).fill("t", &vec![0; 900_000]);
+    // The first fetch reaches the end of the log, and uses up the rate.
+    brokers.take_steps(3, 3);
+    assert_eq!(brokers.log(3).log_end_offset(), 1);
+    brokers.node(1).fill("t", b"committed before the next fetch");
+    brokers.catch_up(3);
+    brokers.node(1).fill("t", b"waits for the follower");
+    brokers.catch_up(3);
+    assert_eq!(brokers.log(1).high_watermark(), 3);
+}
+
+#[test]
+fn new_replica_has_a_fetcher_of_its_own_until_it_is_in_sync() {
+    let brokers = Brokers::with_isr(&[1, 2]);
+    let counts = || {
+        let fetchers = brokers.node(3).manager.fetchers().all();
+        Vec::from_iter(fetchers.iter().map(|it| it.fetcher.lock().partition_count()))
+    };
+    let adding = PartitionChangeRecord {
+        topic_id: id(0),
+        leader: kavka_metadata::partition::NO_LEADER_CHANGE,
+        adding_replicas: Some(vec![3]),
+        ..Default::default()
+    };
+    brokers.publish(&[adding.into()]);
+    assert_eq!(counts(), [0, 1]);
+    brokers.node(1).fill("t", b"one");
+    brokers.catch_up(3);
+    brokers.publish(&[change(id(0), None, Some(&[1, 2, 3]))]);
+    assert_eq!(counts(), [1, 0]);
+    brokers.node(1).fill("t", b"two");
+    brokers.catch_up(3);
+    assert_eq!(brokers.bytes(3), brokers.bytes(1));
 }
 
 #[test]

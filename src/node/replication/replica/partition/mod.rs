@@ -65,6 +65,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::Notify;
 use uuid::Uuid;
 
+pub(crate) use durable::is_sync_step_done;
 use follower::Following;
 use future_log::Mirror;
 pub use offsets::LeaderOffsets;
@@ -76,6 +77,7 @@ pub(crate) use unsynced_appends::DueSync;
 use unsynced_appends::UnsyncedAppends;
 
 use crate::context::ReplicationContext;
+use crate::fetcher::Duty;
 use crate::isr::handover::Handover;
 use crate::isr::replica_state::PartitionState;
 use crate::metrics::ClientTraffic;
@@ -360,9 +362,11 @@ impl Partition {
             // must not overtake them.
             self.refuse_uncommitted_batches();
         }
+        let duty = Duty::of(self.context.node_id, registration);
         self.state().follow(registration, self.log().high_watermark());
         self.confirmation_changed.notify_waiters();
         if !is_new_epoch {
+            self.context.fetchers.change_duty(self.id.key(), duty);
             // A follower that has left the ISR sends its consumers away, also those of idle fetch sessions.
             self.waiters.on_minor_change();
             return;
@@ -374,9 +378,12 @@ impl Partition {
         self.listeners.lock().reported_high_watermark = -1;
         self.for_each_listener(|listener| listener.on_become_follower(self.topic_partition()));
         if registration.has_leader() {
-            self.context
-                .fetchers
-                .add(self.id.clone(), registration.leader, registration.leader_epoch);
+            self.context.fetchers.add(
+                self.id.clone(),
+                registration.leader,
+                registration.leader_epoch,
+                duty,
+            );
         } else {
             self.context.fetchers.remove(self.id.key());
         }

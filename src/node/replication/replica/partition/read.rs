@@ -222,14 +222,7 @@ impl Partition {
                 ..offsets_of(log)
             })));
         }
-        // The leader throttle holds back only followers outside the ISR.
-        let is_held_back = !is_in_sync
-            && self.is_throttled_as_leader.load(Ordering::Relaxed)
-            && self
-                .context
-                .leader_throttle
-                .lock()
-                .holds_back_fetch(self.context.now_ms(), params.max_wait_ms);
+        let is_held_back = !is_in_sync && self.holds_back(params, request);
         let gets_nothing = is_held_back || matches!(mode, ReadMode::Skipping);
         let limits = if gets_nothing { ReadLimits::NOTHING } else { limits };
         // Taken before the read, so that a concurrent append does not make the follower look slow.
@@ -257,6 +250,17 @@ impl Partition {
         // A follower that is held back gets no records, so older segments are no reason to answer it at once.
         read.is_urgent = has_urgent_news || (read.is_urgent && !is_held_back);
         Ok(Some(read))
+    }
+
+    /// The leader throttle holds back no follower for which the high watermark waits, because the producers
+    /// would wait with it.
+    fn holds_back(&self, params: &FetchParams, request: &FetchPartition) -> bool {
+        if !self.is_throttled_as_leader.load(Ordering::Relaxed) {
+            return false;
+        }
+        let (throttle, now_ms) = (&self.context.leader_throttle, self.context.now_ms());
+        let is_awaited = (self.state()).is_awaited(params.replica_id, request.fetch_offset, now_ms);
+        !is_awaited && throttle.lock().holds_back_fetch(now_ms, params.max_wait_ms)
     }
 
     /// Returns whether the follower is in the ISR.

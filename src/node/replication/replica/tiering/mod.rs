@@ -54,7 +54,7 @@ use tokio::sync::Notify;
 use uuid::Uuid;
 
 use super::broker_producer::BrokerProducer;
-use super::throttle::ReplicationThrottle;
+use super::throttle::{ReplicationThrottle, TIERING_CREDIT_MS};
 use super::{ClusterLinks, PartitionKey, ProducerIdAllocator, ReplicaError, ReplicaManager};
 use kavka_buckets::StoreError;
 use kavka_client::ClientError;
@@ -217,7 +217,7 @@ impl Tiering {
         let quota = |name| {
             let window = |part| i64::from(number(format!("remote.log.manager.{name}.quota.window.{part}")));
             let window_ms = (window("num") * window("size.seconds")).saturating_mul(1000);
-            Mutex::new(ReplicationThrottle::new(window_ms))
+            Mutex::new(ReplicationThrottle::new(window_ms, TIERING_CREDIT_MS))
         };
         Self {
             began_ms: parts.clock.monotonic_ms(),

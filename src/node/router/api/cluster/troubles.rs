@@ -76,8 +76,9 @@ pub(crate) async fn broker_report(context: &RequestContext) -> Option<NodeReport
             .retain(|(topic, _)| may_describe(topic));
     }
     report.self_healing = broker.healing_link.report.lock().clone();
-    report.in_maintenance = Vec::from_iter(broker.healing_link.orders.borrow().in_maintenance.clone());
     report.delays = broker.replica_manager.delays();
+    report.produce_waits = broker.replica_manager.wait_meter().waits();
+    report.is_throttle_reached = Some(broker.replica_manager.is_throttle_reached());
     report.lacks_durable_acks = !broker.current_config.load().kavka_durable_acks_enable;
     Some(report)
 }
@@ -127,6 +128,7 @@ pub(super) fn introduction(broker: &Broker) -> NodeReport {
     NodeReport {
         node_id: broker.node_id,
         version: env!("CARGO_PKG_VERSION").to_owned(),
+        knows_maintenance: true,
         protected_topics: Some(protected.entries().cloned().collect()),
         ..NodeReport::default()
     }
@@ -141,6 +143,7 @@ fn report(context: &RequestContext, list: TroubleList) -> NodeReport {
     };
     report.cluster_id = context.broker.cluster_id.clone();
     report.listener = context.listener_name().to_owned();
+    report.in_maintenance = Vec::from_iter(context.broker.metadata.image().configs.in_maintenance());
     report.knows_newer_leaders = context.broker.metadata.has_hearsay();
     if context.broker.raft.lacks_room() {
         report.full_metadata_dir = Some(label_of(&context.broker.config.metadata_log_dir));
