@@ -5,3 +5,4 @@ mod defaults;
 mod failover;
 mod faults;
 pub mod last_copy;
+mod throttles;

@@ -220,7 +220,8 @@ fn throttles_hold_back_only_replicas_outside_the_isr() {
                 [3, expected],
                 "{side}"
             );
-            brokers.clock.advance(1_800);
+            // A full response takes so long, with the part of the next batch that the leader sends too.
+            brokers.clock.advance(2_100);
         }
     }
 }
@@ -256,6 +257,7 @@ fn new_replica_has_a_fetcher_of_its_own_until_it_is_in_sync() {
     };
     let adding = PartitionChangeRecord {
         topic_id: id(0),
+        partition_id: 0,
         leader: kavka_metadata::partition::NO_LEADER_CHANGE,
         adding_replicas: Some(vec![3]),
         ..Default::default()
