@@ -11,11 +11,12 @@ use super::company::CompanyFolder;
 use super::layout::{self, PlannedNode};
 use super::node_files::{self, PERMIT_FILE};
 use super::output::NewFiles;
-use super::own_settings;
+use super::own_settings::{self, Settings};
 use super::roster::Roster;
+use kavka_config::properties;
 use kavka_security::tls::crypto_provider;
 use kavka_shell::quoting::shell_word;
-use kavka_shell::{Flags, ToolResult, fail, misuse};
+use kavka_shell::{Flags, ToolError, ToolResult, fail, misuse};
 
 const HOW_TO_START: &str =
     "\nCopy each node's directory to its host. There, run ./format once, and then ./start.";
@@ -40,13 +41,20 @@ impl Ingredients {
     }
 
     /// Returns the line that describes the folder.
-    fn add_node(&self, node: &PlannedNode, folder: &str, files: &mut NewFiles) -> ToolResult<String> {
+    fn add_node(
+        &self,
+        node: &PlannedNode,
+        folder: &str,
+        edits: &Settings,
+        files: &mut NewFiles,
+    ) -> ToolResult<String> {
         let roster = &self.roster;
         let is_founder = roster.is_new() && node.id == 1;
         files.add_folder(folder);
         files.add(
             format!("{folder}/server.properties"),
-            own_settings::append(node_files::server_properties(roster, node), &roster.settings)?,
+            own_settings::append(node_files::server_properties(roster, node), &roster.settings)?
+                + &own_settings::section("the old node's file", edits),
         );
         files.add(
             format!("{folder}/format"),
@@ -70,7 +78,7 @@ impl Ingredients {
     fn add_nodes_from(&self, first: usize, files: &mut NewFiles) -> ToolResult<Vec<String>> {
         let nodes = self.roster.nodes[first..].iter();
         nodes
-            .map(|node| self.add_node(node, &format!("node-{}", node.id), files))
+            .map(|node| self.add_node(node, &format!("node-{}", node.id), &Settings::new(), files))
             .collect()
     }
 
@@ -128,7 +136,7 @@ pub(super) fn create(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<Stri
         );
     }
     let mut nodes = Vec::new();
-    append_nodes(flags, &mut nodes)?;
+    append_nodes(flags, &mut nodes, &BTreeSet::new())?;
     if !flags.has("controllers") {
         layout::choose_controllers(&mut nodes);
     }
@@ -149,6 +157,8 @@ pub(super) fn create(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<Stri
         uses_company_certificates: company.is_some(),
         settings: own_settings::of(flags)?,
         extra_names: extra_names(flags)?,
+        looks_after_itself: true,
+        removed_ids: BTreeSet::new(),
         nodes,
     };
     let cluster = Ingredients {
@@ -180,7 +190,8 @@ pub(super) fn create(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<Stri
 }
 
 fn warning_of_size(roster: &Roster) -> Option<String> {
-    let (replicas, controllers) = (roster.replicas, roster.controllers().count());
+    let replicas = roster.replicas.min(roster.brokers().count());
+    let controllers = roster.controllers().count();
     (replicas < 3 || controllers < 3).then(|| format!(
         "\nTo survive the loss of any node, a cluster needs three replicas and three controllers. This one \
          has {replicas} and {controllers}.\ndocs/guides/secured-cluster.md says how to grow it."
@@ -192,15 +203,20 @@ pub(super) fn add(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<String>
         misuse!("--add needs --hosts or --controllers.");
     }
     let mut cluster = Ingredients::load(flags, files)?;
-    let (count, controllers) = (cluster.roster.nodes.len(), cluster.roster.controller_addresses());
-    append_nodes(flags, &mut cluster.roster.nodes)?;
-    let mut lines = cluster.add_nodes_from(count, files)?;
+    let before = cluster.roster.clone();
+    append_nodes(flags, &mut cluster.roster.nodes, &before.removed_ids)?;
+    let mut lines = cluster.add_nodes_from(before.nodes.len(), files)?;
     lines.push(HOW_TO_START.to_owned());
-    if flags.has("hosts") {
+    if flags.has("hosts") && cluster.roster.heals_itself() {
+        lines.push(
+            "Self-healing fills a new broker after a few minutes, unless you have switched it off."
+                .to_owned(),
+        );
+    } else if flags.has("hosts") {
         lines.push("A new broker gets only new partitions, until you run `kavka balance`.".to_owned());
     }
     lines.extend(change_of_settings(flags));
-    lines.extend(change_of_controllers(&controllers, &cluster.roster, files)?);
+    lines.extend(change_of_addresses(&before, &cluster.roster, files)?);
     lines.extend(warning_of_size(&cluster.roster));
     cluster.roster.save(files)?;
     Ok(lines)
@@ -208,11 +224,9 @@ pub(super) fn add(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<String>
 
 pub(super) fn replace(flags: &Flags, id: u32, files: &mut NewFiles) -> ToolResult<Vec<String>> {
     let mut cluster = Ingredients::load(flags, files)?;
-    let controllers = cluster.roster.controller_addresses();
+    let before = Roster::load(&files.root)?;
+    let index = cluster.roster.index_of(id)?;
     let nodes = &mut cluster.roster.nodes;
-    let Some(index) = nodes.iter().position(|node| node.id == id) else {
-        fail!("The cluster has no node {id}.");
-    };
     let mut node = nodes.remove(index);
     match list(flags, "hosts")[..] {
         [] => {}
@@ -226,8 +240,18 @@ pub(super) fn replace(flags: &Flags, id: u32, files: &mut NewFiles) -> ToolResul
     }
     node.data_dir = data_dir(flags)?.or(node.data_dir);
     nodes.insert(index, node.clone());
-    let folder = files.next_name(&format!("node-{id}-replacement"))?;
-    let mut lines = vec![cluster.add_node(&node, &folder, files)?];
+    let stem = format!("node-{id}-replacement");
+    let old_file = match files.last_number(&stem)? {
+        Some(number) => format!("{stem}-{number}/server.properties"),
+        None => format!("node-{id}/server.properties"),
+    };
+    let old_lines = match files.has(&old_file) {
+        true => properties::read(&files.root.join(&old_file))
+            .map_err(|error| ToolError::Failed(error.to_string()))?,
+        false => Settings::new(),
+    };
+    let edits = own_settings::edits_in(old_lines, &node, &before, &cluster.roster)?;
+    let mut lines = vec![cluster.add_node(&node, &files.next_name(&stem)?, &edits.kept, files)?];
     let is_sole_controller = node.is_controller && cluster.roster.controllers().count() == 1;
     lines.push(match is_sole_controller {
         true => "\nThis is the only controller, so there is no quorum to join. Run ./start on its old data."
@@ -235,9 +259,46 @@ pub(super) fn replace(flags: &Flags, id: u32, files: &mut NewFiles) -> ToolResul
         false => HOW_TO_START.to_owned(),
     });
     lines.push(format!("The old node {id} must never run again."));
+    lines.extend(edits.describe(&files.shown(&old_file)));
     lines.extend(change_of_settings(flags));
-    lines.extend(change_of_controllers(&controllers, &cluster.roster, files)?);
+    lines.extend(change_of_addresses(&before, &cluster.roster, files)?);
     cluster.roster.save(files)?;
+    Ok(lines)
+}
+
+pub(super) fn remove(id: u32, files: &mut NewFiles) -> ToolResult<Vec<String>> {
+    let before = Roster::load(&files.root)?;
+    let mut roster = before.clone();
+    let node = roster.nodes.remove(before.index_of(id)?);
+    let brokers = roster.brokers().count();
+    for (role, left) in [("broker", brokers), ("controller", roster.controllers().count())] {
+        if left == 0 {
+            fail!("Node {id} is the only {role}. Add another one first.");
+        }
+    }
+    roster.removed_ids.insert(id);
+    let mut lines = vec![
+        format!(
+            "Node {id} on {} is forgotten. It gets no new keys, and no other node gets its id.",
+            node.host
+        ),
+        format!(
+            "The running cluster is not changed. `kavka retire --node {id}` comes first, so run it now \
+             if you have not."
+        ),
+        "Nothing is deleted. The node's directories, here and on its host, have the nodes' password and may \
+         hold its data. Wipe them once it is retired."
+            .to_owned(),
+    ];
+    lines.extend(change_of_addresses(&before, &roster, files)?);
+    if node.is_broker && brokers < roster.replicas {
+        lines.push(format!(
+            "The nodes' files ask for {} replicas, so add a broker, or new topics may be refused.",
+            roster.replicas
+        ));
+    }
+    lines.extend(warning_of_size(&roster));
+    roster.save(files)?;
     Ok(lines)
 }
 
@@ -248,24 +309,31 @@ fn change_of_settings(flags: &Flags) -> Option<String> {
         .then(|| format!("The files of the other nodes are not changed. Give them the same {keys} yourself."))
 }
 
-/// Returns what the operator must do if the controllers' addresses are no longer those of `before`.
-fn change_of_controllers(before: &str, roster: &Roster, files: &NewFiles) -> ToolResult<Option<String>> {
+/// Returns what the operator must do if the addresses of brokers or controllers are not those of `before`.
+fn change_of_addresses(before: &Roster, roster: &Roster, files: &NewFiles) -> ToolResult<Vec<String>> {
+    let (brokers, mut lines) = (roster.broker_addresses(), Vec::new());
+    if brokers != before.broker_addresses() {
+        lines.push(format!(
+            "Put this line into your profile and the clients' settings:\n  bootstrap.servers={brokers}"
+        ));
+    }
     let (now, permit) = (roster.controller_addresses(), format!("node-1/{PERMIT_FILE}"));
-    if now == before {
-        return Ok(None);
+    if now == before.controller_addresses() {
+        return Ok(lines);
     }
     if files.has(&permit) {
         fail!(
-            "{} could found a second quorum, because that directory would not know the new controller. If \
-             the cluster has run, delete that file and its copies, and try again. If not, recreate the \
-             cluster.",
+            "{} could found a second quorum, because that directory would not know the change of the \
+             controllers. If the cluster has run, delete that file and its copies, and try again. If not, \
+             recreate the cluster.",
             files.shown(&permit)
         );
     }
-    Ok(Some(format!(
+    lines.push(format!(
         "Put this line into the server.properties of the other nodes, for their next start:\n  \
          controller.quorum.bootstrap.servers={now}"
-    )))
+    ));
+    Ok(lines)
 }
 
 pub(super) fn renew(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<String>> {
@@ -354,7 +422,7 @@ pub(super) fn add_user(name: &str, files: &mut NewFiles) -> ToolResult<Vec<Strin
 }
 
 /// Appends the nodes of `--controllers`, and then those of `--hosts`.
-fn append_nodes(flags: &Flags, nodes: &mut Vec<PlannedNode>) -> ToolResult {
+fn append_nodes(flags: &Flags, nodes: &mut Vec<PlannedNode>, removed_ids: &BTreeSet<u32>) -> ToolResult {
     let (hosts, racks) = (list(flags, "hosts"), list(flags, "racks"));
     let has_racks = nodes.iter().any(|node| node.rack.is_some());
     if !nodes.is_empty() && !has_racks && !racks.is_empty() {
@@ -372,8 +440,9 @@ fn append_nodes(flags: &Flags, nodes: &mut Vec<PlannedNode>) -> ToolResult {
         .enumerate()
         .map(|(index, entry)| (*entry, true, racks.get(index).copied()));
     for (entry, is_broker, rack) in controllers.chain(brokers) {
+        let last_id = nodes.last().map(|last| &last.id).max(removed_ids.last());
         let mut node = PlannedNode {
-            id: nodes.last().map_or(1, |last| last.id.saturating_add(1)),
+            id: last_id.map_or(1, |last| last.saturating_add(1)),
             is_broker,
             is_controller: !is_broker || flags.has("both-roles"),
             rack: rack.map(plain_name).transpose()?,

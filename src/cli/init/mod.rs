@@ -2,13 +2,13 @@
 //!
 //! ```text
 //! mod            the flags
-//! actions        makes a cluster, adds or replaces a node, renews certificates, makes an application's login
+//! actions        makes a cluster, adds, replaces or removes a node, renews certificates, makes a login
 //! layout         gives hosts their ids, roles and ports
 //! roster         what later runs need to know
 //! certificates   the cluster's own authority
 //! company        reads and checks a company's certificates
 //! node_files     server.properties and the two scripts
-//! own_settings   what `--set` adds to server.properties
+//! own_settings   what `--set` and the operator's edits add to server.properties
 //! client_files   the settings of clients
 //! output         writes new files, all or none
 //! ```
@@ -58,6 +58,7 @@ It contacts no host and overwrites nothing. The guide is docs/guides/secured-clu
   kavka init --hosts host1,host2,host3 prod
   kavka init --user orders prod
   kavka init --add --hosts host4 prod
+  kavka init --remove 4 prod
   kavka init --renew prod";
 
 fn flags(command: Command) -> Command {
@@ -77,6 +78,11 @@ fn flags(command: Command) -> Command {
             "replace",
             "ID",
             "Writes a new directory for this node. --hosts moves it to another host.",
+        ),
+        value(
+            "remove",
+            "ID",
+            "Forgets this node, and deletes nothing. Run `kavka retire --node ID` first.",
         ),
         switch("renew", "Writes new keys and certificates for all nodes."),
         value(
@@ -124,6 +130,8 @@ fn run(call: &Call) -> ToolResult {
         actions::add(flags, &mut files)?
     } else if let Some(id) = flags.number("replace")? {
         actions::replace(flags, id, &mut files)?
+    } else if let Some(id) = flags.number("remove")? {
+        actions::remove(id, &mut files)?
     } else if flags.has("renew") {
         actions::renew(flags, &mut files)?
     } else if let Some(name) = flags.text("user")? {
@@ -133,7 +141,7 @@ fn run(call: &Call) -> ToolResult {
     };
     files.write()?;
     say!(call, "{}", lines.join("\n"));
-    if !flags.has("user") {
+    if !flags.has("user") && !flags.has("remove") {
         say!(call, "\n{}", certificates::describe_end(flags)?);
     }
     Ok(())
@@ -142,9 +150,12 @@ fn run(call: &Call) -> ToolResult {
 fn refuse_flags_without_effect(flags: &Flags) -> ToolResult {
     flags.exclude("add", &["replace", "renew", "user"])?;
     flags.exclude("replace", &["renew", "user", "controllers"])?;
-    flags.exclude("user", &["renew", "certificates", "valid-for"])?;
-    flags.exclude("extra-names", &["add", "replace", "user"])?;
-    for action in ["renew", "user"] {
+    flags.exclude("remove", &["add", "replace", "user"])?;
+    for action in ["remove", "user"] {
+        flags.exclude(action, &["renew", "certificates", "valid-for"])?;
+    }
+    flags.exclude("extra-names", &["add", "replace", "remove", "user"])?;
+    for action in ["remove", "renew", "user"] {
         flags.exclude(action, &["hosts", "controllers", "racks", "data-dir", "set"])?;
     }
     if flags.has("both-roles") && !(flags.has("add") && flags.has("hosts")) {

@@ -68,8 +68,30 @@ pub(super) fn server_properties(roster: &Roster, node: &PlannedNode) -> String {
     if node.is_broker {
         parts.push(for_clients(node));
     }
+    if roster.looks_after_itself {
+        parts.push(self_care(node));
+    }
     parts.push(topics(roster.replicas));
     parts.join("\n")
+}
+
+/// True for a line that the files of a cluster have only until it has grown.
+pub(super) fn is_of_small_cluster(key: &str, value: &str) -> bool {
+    (1..3).any(|replicas| topics(replicas).contains(&format!("\n{key}={value}\n")))
+}
+
+fn self_care(node: &PlannedNode) -> String {
+    let mut text =
+        "# The cluster rebuilds a dead broker's replicas, fills new brokers and relieves full disks.
+kavka.self.healing=on
+"
+        .to_owned();
+    if node.is_controller {
+        text += "# A restarted broker soon gets its leaderships back.
+leader.imbalance.check.interval.seconds=30
+";
+    }
+    text
 }
 
 fn identity(node: &PlannedNode) -> String {

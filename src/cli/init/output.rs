@@ -44,11 +44,17 @@ impl NewFiles {
 
     /// Returns `STEM-N` with a number above all that exist, so that the highest is always the newest.
     pub(super) fn next_name(&self, stem: &str) -> ToolResult<String> {
+        let last = self.last_number(stem)?.unwrap_or(0);
+        Ok(format!("{stem}-{}", last.saturating_add(1)))
+    }
+
+    /// The highest N for which `STEM-N` exists.
+    pub(super) fn last_number(&self, stem: &str) -> ToolResult<Option<u32>> {
         let numbers = fs::read_dir(&self.root)?.filter_map(|entry| {
             let name = entry.ok()?.file_name().into_string().ok()?;
             name.strip_prefix(stem)?.strip_prefix('-')?.parse::<u32>().ok()
         });
-        Ok(format!("{stem}-{}", numbers.max().unwrap_or(0).saturating_add(1)))
+        Ok(numbers.max())
     }
 
     pub(super) fn shown(&self, name: &str) -> String {

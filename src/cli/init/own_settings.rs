@@ -1,7 +1,11 @@
-//! The operator's own settings, from `--set`, which go into the file of every node.
+//! The operator's own settings. Those of `--set` go into the file of every node, and the edits of a node's
+//! file go into that of its replacement.
 
 use std::collections::BTreeMap;
 
+use super::layout::PlannedNode;
+use super::node_files;
+use super::roster::Roster;
 use kavka_config::{KafkaConfig, properties, providers};
 use kavka_shell::{Flags, ToolResult, fail, misuse};
 
@@ -40,16 +44,98 @@ pub(super) fn append(file: String, settings: &Settings) -> ToolResult<String> {
     if settings.is_empty() {
         return Ok(file);
     }
-    let mut text =
-        file.clone() + "\n# These are from --set. They replace any line above with the same key.\n";
-    for (key, value) in settings {
-        text += &properties::format_line(key, value);
-        text += "\n";
-    }
+    let text = file.clone() + &section("--set", settings);
     let known = warnings(&file)?;
     match warnings(&text)?.iter().find(|warning| !known.contains(warning)) {
         Some(warning) => fail!("--set is refused. {warning}"),
         None => Ok(text),
+    }
+}
+
+/// The lines for the end of a file. There are none without settings.
+pub(super) fn section(source: &str, settings: &Settings) -> String {
+    if settings.is_empty() {
+        return String::new();
+    }
+    let mut text = format!("\n# These are from {source}. They replace any line above with the same key.\n");
+    for (key, value) in settings {
+        text += &properties::format_line(key, value);
+        text += "\n";
+    }
+    text
+}
+
+/// How a node's file differs from what `kavka init` writes.
+#[derive(Default)]
+pub(super) struct Edits {
+    pub(super) kept: Settings,
+    /// The keys that a flag decides, or that may fit only the old machine.
+    left_out: Vec<String>,
+}
+
+impl Edits {
+    /// `path` is that of the edited file.
+    pub(super) fn describe(&self, path: &str) -> Vec<String> {
+        let mut lines = Vec::new();
+        if !self.kept.is_empty() {
+            lines.push(format!(
+                "The new file ends with your edits of {path}. Copy any file that they name."
+            ));
+        }
+        if !self.left_out.is_empty() {
+            let keys = self.left_out.join(", ");
+            lines.push(format!(
+                "It does not have the values of {keys} in {path}. See whether it needs them."
+            ));
+        }
+        lines.push(
+            "Add any setting that you have made only on the hosts. The other nodes' files may show it."
+                .to_owned(),
+        );
+        lines
+    }
+}
+
+/// `before` is the roster without the flags of this run, and `node` is as those have made it.
+pub(super) fn edits_in(
+    file: Settings,
+    node: &PlannedNode,
+    before: &Roster,
+    now: &Roster,
+) -> ToolResult<Edits> {
+    let written = |roster: &Roster, node: &PlannedNode| {
+        let mut lines = properties::parse(&node_files::server_properties(roster, node)).unwrap_or_default();
+        lines.extend(roster.settings.clone());
+        lines
+    };
+    let (old, new) = (
+        written(before, &before.nodes[before.index_of(node.id)?]),
+        written(now, node),
+    );
+    let mut edits = Edits::default();
+    for (key, value) in &file {
+        if [old.get(key), new.get(key)].contains(&Some(value)) || is_outdated(key, value, &file) {
+            continue;
+        }
+        let is_of_flags = old.get(key) != new.get(key) || now.settings.contains_key(key);
+        if is_of_flags || KEYS_OF_ONE_NODE.contains(&key.as_str()) {
+            edits.left_out.push(key.clone());
+        } else {
+            edits.kept.insert(key.clone(), value.clone());
+        }
+    }
+    Ok(edits)
+}
+
+/// True for a line that `kavka init` wrote before the cluster grew, or in version 0.3.0.
+fn is_outdated(key: &str, value: &str, file: &Settings) -> bool {
+    let few_replicas = file.get("offsets.topic.replication.factor");
+    match key {
+        "controller.quorum.bootstrap.servers" => true,
+        "kavka.protected.topics" => value == "__*,_schemas,_kavka_mirrors",
+        "default.replication.factor" => value != "3" && few_replicas.is_some_and(|few| few == value),
+        "min.insync.replicas" => value == "1" && few_replicas.is_some(),
+        _ => node_files::is_of_small_cluster(key, value),
     }
 }
 

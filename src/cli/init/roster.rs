@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 use super::layout::PlannedNode;
 use super::output::{NewFiles, read};
 use super::own_settings::Settings;
+use kavka_concepts::self_healing::{HealingMode, SELF_HEALING};
 use kavka_shell::{ToolResult, fail};
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Roster {
     /// The number in the name of the file that this was read from.
     #[serde(skip)]
@@ -30,6 +31,14 @@ pub(super) struct Roster {
     /// What each broker's certificate for clients is for, besides its host.
     #[serde(default)]
     pub(super) extra_names: BTreeSet<String>,
+    /// Whether the files switch self-healing on, and return leaderships sooner. The files of one cluster must
+    /// agree, so a roster without this field stays without both.
+    #[serde(default)]
+    pub(super) looks_after_itself: bool,
+    /// No new node gets one of these ids. It would inherit the old node's stored configs, such as its cordon,
+    /// and the old node could still run.
+    #[serde(default)]
+    pub(super) removed_ids: BTreeSet<u32>,
     pub(super) nodes: Vec<PlannedNode>,
 }
 
@@ -69,6 +78,22 @@ impl Roster {
     /// True in the run that makes the cluster.
     pub(super) fn is_new(&self) -> bool {
         self.edition == 0
+    }
+
+    pub(super) fn heals_itself(&self) -> bool {
+        let chosen = self.settings.get(SELF_HEALING);
+        chosen.map_or(self.looks_after_itself, |text| {
+            HealingMode::of(text) == HealingMode::On
+        })
+    }
+
+    /// The place of a node in `nodes`.
+    pub(super) fn index_of(&self, id: u32) -> ToolResult<usize> {
+        match self.nodes.iter().position(|node| node.id == id) {
+            Some(index) => Ok(index),
+            None if self.removed_ids.contains(&id) => fail!("Node {id} has been removed."),
+            None => fail!("The cluster has no node {id}."),
+        }
     }
 
     pub(super) fn brokers(&self) -> impl Iterator<Item = &PlannedNode> {

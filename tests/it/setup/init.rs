@@ -299,6 +299,111 @@ fn later_nodes_inherit_what_was_set() {
 }
 
 #[test]
+fn only_a_new_cluster_looks_after_itself() {
+    let desk = Desk::new();
+    desk.run("kavka init --hosts a,b,c c; rm c/node-1/founding-permit");
+    let printed = desk.run("kavka init --add --hosts d c; kavka init --replace 2 c");
+    assert!(printed.contains("Self-healing fills"), "{printed}");
+    desk.run("rm -r c/node-2; mv c/node-2-replacement-1 c/node-2");
+    for node in 1..=4 {
+        assert_eq!(desk.setting(node, "kavka.self.healing"), "on");
+    }
+    assert_eq!(desk.setting(2, "leader.imbalance.check.interval.seconds"), "30");
+
+    // This is what an earlier version has written.
+    desk.run("kavka init --hosts a,b,c old; rm old/node-1/founding-permit");
+    let roster = desk.read("old/admin/cluster-1.json");
+    let roster = roster
+        .replace("\"looks_after_itself\": true,", "")
+        .replace("\"removed_ids\": [],", "");
+    fs::write(desk.path("old/admin/cluster-1.json"), roster).unwrap();
+    desk.run("rm -r old/node-*; kavka init --renew --extra-names x old; kavka init --replace 1 old");
+    assert!(
+        desk.run("kavka init --add --both-roles --hosts d old")
+            .contains("kavka balance")
+    );
+    for node in ["node-1-replacement-1", "node-4"] {
+        let file = desk.read(&format!("old/{node}/server.properties"));
+        assert!(!file.contains("healing") && !file.contains("imbalance"), "{file}");
+    }
+}
+
+#[test]
+fn replacement_keeps_the_edits_of_the_old_file() {
+    let desk = Desk::new();
+    desk.run("kavka init --hosts a c; rm c/node-1/founding-permit");
+    desk.run("kavka init --add --both-roles --hosts b,c c");
+    let roster = desk
+        .read("c/admin/cluster-2.json")
+        .replace("\"replicas\": 1", "\"replicas\": 3");
+    fs::write(desk.path("c/admin/cluster-2.json"), roster).unwrap();
+    let edits = "kavka.schema.registry.listener=https://:8081 kavka.self.healing=off log.dirs=/a,/b";
+    desk.run(&format!("printf '%s\\n' {edits} >> c/node-1/server.properties"));
+    let printed = desk.run("kavka init --replace 1 c");
+    for words in ["ends with your edits", "the values of log.dirs in"] {
+        assert!(printed.contains(words), "{printed}");
+    }
+    desk.run("echo num.partitions=6 >> c/node-1-replacement-1/server.properties");
+    desk.run("kavka init --replace 1 --hosts d --data-dir /new c");
+    desk.run("rm -r c/node-1; mv c/node-1-replacement-2 c/node-1");
+    for (key, value) in [
+        ("kavka.schema.registry.listener", "https://:8081"),
+        ("kavka.self.healing", "off"),
+        ("num.partitions", "6"),
+        ("log.dirs", "/new/node-1"),
+        ("controller.quorum.bootstrap.servers", "d:9093,b:9093,c:9093"),
+    ] {
+        assert_eq!(desk.setting(1, key), value);
+    }
+    assert!(!desk.read("c/node-1/server.properties").contains("offsets.topic"));
+}
+
+#[test]
+fn removed_node_is_forgotten_but_keeps_its_id_and_its_data() {
+    let desk = Desk::new();
+    desk.run("kavka init --hosts a,b,c,d c; c/node-4/format");
+    let before = files_below(&desk.path("c"));
+    let printed = desk.run("kavka init --remove 4 c");
+    for words in [
+        "kavka retire --node 4",
+        " bootstrap.servers=a:9092,b:9092,c:9092\n",
+    ] {
+        assert!(printed.contains(words), "{printed}");
+    }
+    assert!(!printed.contains("controller.quorum") && !printed.contains("expire"));
+    let after = files_below(&desk.path("c"));
+    assert!(before.iter().all(|(path, text)| after[path] == *text));
+    desk.refuses("--remove 4", "has been removed");
+    desk.refuses("--replace 4", "has been removed");
+    desk.refuses("--remove 9", "no node 9");
+    desk.refuses("--remove 2 --renew", "--renew");
+    desk.refuses("--remove 1", "second quorum");
+    desk.refuses("--remove 2", "second quorum");
+
+    let printed = desk.run("rm c/node-1/founding-permit; kavka init --remove 1 c");
+    for words in ["quorum.bootstrap.servers=b:9093,c:9093\n", "ask for 3 replicas"] {
+        assert!(printed.contains(words), "{printed}");
+    }
+    desk.run("kavka init --add --hosts d c; kavka init --renew c; kavka init --user app c");
+    assert_eq!(desk.run("ls c/renewal-1"), "node-2\nnode-3\nnode-5\n");
+    assert_eq!(
+        desk.setting(5, "controller.quorum.bootstrap.servers"),
+        "b:9093,c:9093"
+    );
+    assert!(
+        desk.read("c/user-app/java.properties")
+            .contains("=b:9092,c:9092,d:9092\n")
+    );
+    // Node 2 is now the first controller, but that gives it no permit.
+    desk.run("kavka init --replace 2 c; ! grep -r founding-permit c/node-2-replacement-1");
+
+    desk.run("kavka init --remove 2 c");
+    desk.refuses("--remove 3", "only controller");
+    desk.run("kavka init --add --controllers x c; kavka init --remove 3 c");
+    desk.refuses("--remove 5", "only broker");
+}
+
+#[test]
 fn refusal_changes_nothing() {
     let desk = Desk::new();
     for host in [
