@@ -41,7 +41,7 @@ impl Gauges {
     }
 }
 
-fn report(client: &mut Client) -> Option<Value> {
+pub fn report(client: &mut Client) -> Option<Value> {
     let mut request = DescribeClusterRequest::default();
     request.unknown_tagged_fields.insert(REPORT_TAG, Bytes::new());
     let response = client.call(2, &request);
