@@ -25,11 +25,13 @@ use super::basic_command::BasicCommand;
 use super::docker::Settings;
 use super::first_start::Launch;
 use super::{CliError, start};
+use kavka_concepts::self_healing::{HealingMode, SELF_HEALING};
 use kavka_config::properties;
 use kavka_io::signals::StopSignals;
 use kavka_server::NodeProgress;
 use kavka_shell::Flags;
 use kavka_shell::flags::value;
+use kavka_telemetry::complaints::Cause;
 use kavka_telemetry::{logging, warn};
 
 pub(super) const COMMAND: BasicCommand = BasicCommand {
@@ -91,6 +93,12 @@ fn run(flags: &Flags) -> Result<(), CliError> {
     }
     let read = start::rereading(&folder.join("server.config"), &[]);
     let config = read()?;
+    let asks_for_healing = HealingMode::of(&config.kavka_self_healing) != HealingMode::Off;
+    let _shown_in_status = asks_for_healing.then(|| {
+        Cause::of_setting(|| {
+            warn!("Configuration {SELF_HEALING} is ignored: moves would disturb Strimzi's rolling restarts.");
+        })
+    });
     let progress = Arc::<NodeProgress>::default();
     let address = |flag: &str, default| flags.texts(flag).last().map_or(default, String::as_str);
     let ports = agent::AgentPorts {

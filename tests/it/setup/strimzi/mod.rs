@@ -84,7 +84,7 @@ fn operator_finds_nothing_to_change_and_its_changes_take_effect() {
 
     let log = pod.log();
     assert!(log.contains("jmxOptions of the Kafka resource has no effect") && !log.contains("jvmOptions"));
-    assert!(!log.contains("-----BEGIN") && !log.contains("DEBUG"));
+    assert!(!log.contains("-----BEGIN") && !log.contains("DEBUG") && !log.contains("healing"));
     pod.write(
         "log4j2.properties",
         "logger.r.name=kafka.request.logger\nlogger.r.level=DEBUG",
@@ -94,6 +94,14 @@ fn operator_finds_nothing_to_change_and_its_changes_take_effect() {
     });
     let (passes, text) = check(&pod, &[]);
     assert!(passes && text.contains("holds 1 log(s)"), "{text}");
+}
+
+#[test]
+fn request_for_self_healing_gets_a_warning() {
+    let mut pod = Pod::new("broker,controller");
+    pod.set("kavka.self.healing=on");
+    pod.start();
+    assert!(pod.log().contains("kavka.self.healing is ignored"));
 }
 
 #[test]
