@@ -5,8 +5,8 @@
 //! the replica that has synced them is removed. The controller ends a reassignment that removes replicas only
 //! at a proposal of a leader that stays, and that leader makes none until its log is durable.
 //!
-//! Producers wait for that sync, and for any other large one on their disk. So the followers of a partition
-//! that is being reassigned sync as they go, and so does a copy to another log directory.
+//! Producers wait for that sync, and for any other large one on their disk. So a new replica syncs as it
+//! goes, and so do the followers that outlast their leader, and a copy to another log directory.
 
 use super::Partition;
 use crate::isr::replica_state::PartitionState;
@@ -26,8 +26,12 @@ pub(crate) fn is_sync_step_done(log: &UnifiedLog, appended_bytes: usize) -> bool
 impl Partition {
     /// The sync runs in the background. A log that is fetched anew is synced only when it is complete.
     pub(super) fn sync_while_moving(&self, log: &UnifiedLog, appended_bytes: usize) {
+        let is_new_or_may_lead = |it: &PartitionRegistration| {
+            let (id, leaving) = (&self.context.node_id, &it.removing_replicas);
+            it.adding_replicas.contains(id) || leaving.contains(&it.leader) && !leaving.contains(id)
+        };
         if is_sync_step_done(log, appended_bytes)
-            && self.state().registration().is_reassigning()
+            && is_new_or_may_lead(self.state().registration())
             && std::ptr::eq(log, &*self.log())
         {
             log.require_durable(log.log_end_offset());
