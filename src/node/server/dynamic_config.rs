@@ -115,21 +115,22 @@ impl MetadataPublisher for DynamicConfigPublisher {
         let [cluster_default, own] = stored_configs(image, self.current.file().node_id);
         let before = self.current.load();
         let (now, left_out) = self.current.update(inherited_in(image), cluster_default, own);
-        // Moves are adjusted every few seconds, and `apply` has no use for their configs.
-        if inherits_anew || !are_only_moves_adjusted(delta.previous(), image, now.node_id) {
-            static LEFT_OUT: Cause = Cause::new();
-            LEFT_OUT.end();
-            if !left_out.is_empty() {
-                let configs = Vec::from_iter(left_out.iter().map(ToString::to_string)).join("; ");
-                LEFT_OUT.log(|| error!("a stored configuration is not in force: {configs}"));
-            }
-            self.apply(&before, &now, image);
-            info!("the node's configs were changed by the metadata log");
+        // Moves are adjusted every few seconds, and nothing below has a use for their configs.
+        if !inherits_anew && are_only_moves_adjusted(delta.previous(), image, now.node_id) {
+            return;
         }
+        static LEFT_OUT: Cause = Cause::new();
+        LEFT_OUT.end();
+        if !left_out.is_empty() {
+            let configs = Vec::from_iter(left_out.iter().map(ToString::to_string)).join("; ");
+            LEFT_OUT.log(|| error!("a stored configuration is not in force: {configs}"));
+        }
+        self.apply(&before, &now, image);
         // This comes after the limits, so that a new listener has them from its first connection.
         if let Some(listeners) = &self.listeners {
             listeners.update(now.clone(), own);
         }
+        info!("the node's configs were changed by the metadata log");
     }
 }
 

@@ -94,7 +94,9 @@ fn overruled_in_file(file: &KafkaConfig, now: &KafkaConfig, name: &str, text: &s
         "log.roll.ms" => before.segment_ms == after.segment_ms,
         _ => is_same(key, text, Some(stored)),
     };
-    if is_special || describe::is_sensitive(name) || is_unchanged {
+    // `kavka init` writes this into each file, and the stored value is the way to switch it.
+    let is_switch = name == "kavka.self.healing";
+    if is_special || is_switch || describe::is_sensitive(name) || is_unchanged {
         return None;
     }
     let warning = format!("{name}={text} in the file is overruled by the stored {stored_name}={stored}.");
