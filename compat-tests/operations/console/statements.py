@@ -263,6 +263,35 @@ def broker_that_is_dead_but_not_fenced_is_not_in_sync() -> None:
         expect(("check that the nodes run" in page.text, "The overview says" in page.text), (True, False))
 
 
+def self_healing_and_maintenance_are_shown_and_left_alone() -> None:
+    properties = {
+        **TEST_PROPERTIES,
+        "kavka.self.healing": "on",
+        "kavka.self.healing.delay.ms": 3000,
+        "replica.fetch.max.bytes": 1000,
+    }
+    cluster = Cluster([Node(1), Node(2, roles=BROKER), Node(3, roles=BROKER)], properties=properties)
+    with cluster, own_console("--bootstrap-server", cluster[1].address, "--listen", "127.0.0.1:0") as url:
+        visitor = Visitor(url)
+        cluster.create_topic("orders", replicas=[[1, 3]])
+        for _ in range(20):
+            produce(cluster, "orders", fresh("x" * 10_000))
+        # A broker's own rate overrides that of self-healing, so the move does not end.
+        tool(cluster, *"configs --alter --broker 2 --add-config follower.replication.throttled.rate=1".split())
+        cluster.stop(3)
+        wait_for("the task to run", lambda: "to rebuild the replicas of broker 3" in visitor.get("").text)
+        visitor.get("").says("Self-healing is on, done by broker")
+        wait_for("the move to be marked", lambda: "self-healing" in visitor.get("moves").text)
+        expect([it for it in visitor.get("moves").links if "cancel" in it], [])
+        visitor.get("moves-cancel").says("would start them again", 400)
+        visitor.get("balance").says("A balance would make it wait")
+        page = visitor.get("broker-configs", id=1, q="journal").says("kept by self-healing")
+        expect([it for it in page.links if "key=" in it], [])
+        tool(cluster, "maintenance", "--node", "1")
+        wait_for("the maintenance", lambda: "in maintenance" in visitor.get("brokers").text)
+        visitor.get("").says("--node 1 --end")
+
+
 TESTS = [
     tables_sort_by_value_across_their_pages,
     group_says_when_it_will_have_caught_up,
@@ -273,4 +302,5 @@ TESTS = [
     new_user_can_log_in_and_a_refusal_is_logged,
     config_of_a_listener_is_set_and_taken_back,
     broker_that_is_dead_but_not_fenced_is_not_in_sync,
+    self_healing_and_maintenance_are_shown_and_left_alone,
 ]

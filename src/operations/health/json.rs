@@ -3,8 +3,11 @@
 use serde_json::{Value, json};
 
 use super::diagnosis::{Finding, Level, headline, worst_level};
+use super::healing::Healing;
 use super::overview::{Broker, Overview, stored_bytes};
 use super::set_json;
+use kavka_concepts::TopicPartition;
+use kavka_concepts::self_healing::HealingStage;
 
 pub(super) fn document(overview: &Overview, findings: &[Finding]) -> Value {
     let brokers = overview
@@ -52,9 +55,44 @@ pub(super) fn document(overview: &Overview, findings: &[Finding]) -> Value {
         "cluster_id": overview.cluster_id, "has_trouble": worst_level(findings) == Some(Level::Trouble),
         "headline": headline(findings), "findings": findings,
         "brokers": Value::from_iter(brokers),
+        "self_healing": overview.healing().map(healing_json),
         "quorum": quorum, "partitions": partitions, "groups": groups, "unread": Value::from_iter(unread),
         "mirrors": overview.mirrors.error.is_none().then(|| overview.mirrors.summaries()),
         "backups": overview.mirrors.error.is_none().then(|| overview.mirrors.backups()),
+    })
+}
+
+fn healing_json(
+    Healing {
+        broker,
+        now_ms,
+        report,
+    }: Healing<'_>,
+) -> Value {
+    let tasks = report.tasks.iter().map(|task| {
+        let mut document = match &task.stage {
+            HealingStage::Due { at_ms } => {
+                json!({ "stage": "due", "in_ms": at_ms.saturating_sub(now_ms).max(0) })
+            }
+            HealingStage::Waiting { reason } => json!({ "stage": "waiting", "reason": reason }),
+            HealingStage::Running { partitions, bytes } => {
+                json!({ "stage": "running", "partitions": partitions, "bytes": bytes })
+            }
+            HealingStage::Proposed { partitions, bytes } => {
+                json!({ "stage": "proposed", "partitions": partitions, "bytes": bytes })
+            }
+        };
+        (document["purpose"], document["broker"]) = (json!(task.purpose), json!(task.broker));
+        document
+    });
+    let moving = report
+        .moving
+        .iter()
+        .map(|it| TopicPartition::from(it).to_string());
+    json!({
+        "mode": report.mode, "elected_broker": report.is_elected.then_some(broker),
+        "tasks": Value::from_iter(tasks), "moving": Value::from_iter(moving),
+        "bytes_per_second": report.bytes_per_second, "failure": report.failure,
     })
 }
 
@@ -75,6 +113,7 @@ fn broker_json(id: i32, broker: &Broker, overview: &Overview) -> Value {
         "id": id, "address": node.map(|it| it.address.to_string()),
         "rack": node.and_then(|it| it.rack.as_ref()), "version": overview.version_of(id),
         "state": broker.state_name(), "replicas": has_counts.then_some(broker.replicas),
+        "in_maintenance": overview.in_maintenance.contains(&id),
         "leaders": has_counts.then_some(broker.leaders), "bytes": broker.bytes(), "log_dirs": log_dirs,
     })
 }

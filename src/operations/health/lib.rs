@@ -8,6 +8,7 @@
 //! mirrors             asks for the state of mirrors, backups and restores, and for the marks of topics
 //! routes              tries each bootstrap address, and the addresses of other listeners
 //! groups/             asks what groups have left to read, and judges whether they keep up
+//! healing             what the brokers report of self-healing
 //! overview            makes one value of the answers
 //! diagnosis/          says what is wrong, and what helps
 //! screen, json        show both
@@ -20,6 +21,7 @@
 
 pub mod diagnosis;
 pub mod groups;
+pub mod healing;
 mod json;
 mod large_topics;
 pub mod mirrors;

@@ -50,6 +50,7 @@ pub struct Answers {
     pub(crate) bootstrap: Vec<(Address, ClusterResult<Registrations>)>,
     pub(crate) backlogs: Backlogs,
     pub(crate) has_ignored_protection: bool,
+    pub(crate) has_ignored_healing: bool,
     pub(crate) mirrors: Mirrors,
     pub(crate) use_of_new_topics: Option<Usage>,
 }
@@ -143,6 +144,9 @@ pub struct Overview {
     pub backlogs: Backlogs,
     /// True if the cluster's configs name protected topics, but no broker knows that key.
     pub(crate) has_ignored_protection: bool,
+    /// True if the configs ask for self-healing, but no broker can do it.
+    pub(crate) has_ignored_healing: bool,
+    pub in_maintenance: BTreeSet<i32>,
     pub mirrors: Mirrors,
     /// Who uses the topics that were lately created on first use.
     pub(crate) use_of_new_topics: Option<Usage>,
@@ -233,6 +237,7 @@ impl Overview {
             bootstrap: answers.bootstrap,
             backlogs: answers.backlogs,
             has_ignored_protection: answers.has_ignored_protection,
+            has_ignored_healing: answers.has_ignored_healing,
             ..Self::default()
         };
         overview.add_brokers(answers.brokers, answers.registrations, answers.reports_of_fenced);
@@ -346,6 +351,8 @@ impl Overview {
             }
         }
         self.without_listener = without_listener;
+        let in_maintenance = self.reports_of_running().flat_map(|it| &it.in_maintenance);
+        self.in_maintenance = in_maintenance.copied().collect();
     }
 
     fn add_unfenced_broker(&mut self, id: i32, answers: BrokerAnswers) {
@@ -587,6 +594,10 @@ impl Broker {
     pub(crate) fn takes_replicas(&self) -> bool {
         let has_open_disk = |log_dirs: &Vec<LogDir>| log_dirs.iter().any(|directory| !directory.is_cordoned);
         self.state == BrokerState::Running && self.log_dirs.as_ref().is_none_or(has_open_disk)
+    }
+
+    pub(crate) fn rack(&self) -> Option<&str> {
+        self.node.as_ref()?.rack.as_deref()
     }
 
     pub(crate) fn state_name(&self) -> String {

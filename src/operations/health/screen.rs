@@ -57,6 +57,7 @@ pub(super) fn text(overview: &Overview, findings: &[Finding], shows_all: bool) -
         lines.extend(unread_lines(overview, part, rows_max));
         text.extend(lines.iter().map(|line| format!("  {line}\n")));
     }
+    text.extend(overview.healing().map(|it| format!("\nSelf-healing: {it}\n")));
     text + &versions(overview)
 }
 
@@ -136,7 +137,9 @@ fn brokers(overview: &Overview) -> Section {
     let mut brokers: Vec<(&i32, &Broker)> = overview.brokers.iter().collect();
     // The end of a long list is cut, so the brokers in trouble come first.
     let has_offline_disk = |it: &Broker| it.log_dirs.iter().flatten().any(|it| it.error.is_some());
-    brokers.stable_sort_by_key(|(_, it)| it.state == BrokerState::Running && !has_offline_disk(it));
+    brokers.stable_sort_by_key(|(id, it)| {
+        it.state == BrokerState::Running && !has_offline_disk(it) && !overview.in_maintenance.contains(id)
+    });
     let running = brokers
         .iter()
         .filter(|(_, it)| it.state == BrokerState::Running)
@@ -149,7 +152,10 @@ fn brokers(overview: &Overview) -> Section {
             id.to_string(),
             or_unknown(it.node.as_ref().map(|node| &node.address)),
             or_unknown(it.node.as_ref().and_then(|node| node.rack.as_ref())),
-            it.state_name(),
+            match overview.in_maintenance.contains(id) {
+                true => it.state_name() + ", in maintenance",
+                false => it.state_name(),
+            },
             count(it.replicas),
             count(it.leaders),
             or_unknown(it.bytes().map(bytes)),

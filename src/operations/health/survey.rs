@@ -15,6 +15,7 @@ use kavka_cluster_client::admin::registrations::Registrations;
 use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Node, Topic};
 use kavka_concepts::ConfigResource;
 use kavka_concepts::node_report::NodeReport;
+use kavka_concepts::self_healing::SELF_HEALING;
 use kavka_config::protected_topics::PROTECTED_TOPICS;
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_protocol::ErrorCode;
@@ -73,6 +74,7 @@ pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
     Ok(Answers {
         mirrors: mirrors::ask(cluster, for_mirrors, now_ms(&brokers)).await,
         has_ignored_protection: has_ignored_protection(cluster, &brokers).await,
+        has_ignored_healing: has_ignored_healing(cluster, &brokers).await,
         use_of_new_topics: use_of_new_topics(cluster, &brokers, &registrations).await,
         backlogs,
         bootstrap,
@@ -111,6 +113,22 @@ async fn has_ignored_protection(cluster: &Cluster, brokers: &BTreeMap<i32, Broke
         .iter()
         .flatten()
         .any(|it| it.name.as_str() == PROTECTED_TOPICS)
+}
+
+/// True if self-healing is asked for, although each broker has answered and none can do it. A broker that
+/// does not know the key hides its value.
+async fn has_ignored_healing(cluster: &Cluster, brokers: &BTreeMap<i32, BrokerAnswers>) -> bool {
+    let is_unable = |it: &BrokerAnswers| {
+        let lacks_healer = |report: &Option<NodeReport>| report.iter().all(|it| it.self_healing.is_none());
+        it.log_dirs.is_ok() && it.report.as_ref().is_ok_and(lacks_healer)
+    };
+    let Some(id) = brokers.keys().next().filter(|_| brokers.values().all(is_unable)) else {
+        return false;
+    };
+    let resources = [ConfigResource::broker_default(), ConfigResource::broker(*id)];
+    let described = cluster.describe_configs(&resources, Some(&[SELF_HEALING])).await;
+    let mut entries = described.iter().flat_map(BTreeMap::values).flatten().flatten();
+    entries.any(|it| it.name.as_str() == SELF_HEALING && it.value.as_deref() != Some("off"))
 }
 
 /// It asks only if all brokers will answer, because any other might have the readers.

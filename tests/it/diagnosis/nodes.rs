@@ -90,13 +90,12 @@ fn text_json_and_console_show_a_dead_broker_before_its_partitions() {
 }
 
 #[test]
-fn broker_that_is_gone_for_good_is_drained_and_then_unregistered() {
+fn broker_that_is_gone_for_good_is_retired() {
     let mut cluster = Cluster::with_own_controller(3, &[]);
     cluster.create_topic("orders", &[&[1, 3]], &[]);
     cluster.node(3).terminate();
     let operator = Operator::at(cluster.node(1));
-    operator.follows(&operator.sees("broker_down", "kavka drain"), "gone for good");
-    operator.follows(&operator.sees("broker_down", "unregister"), "gone for good");
+    operator.follows(&operator.sees("broker_down", "kavka retire"), "gone for good");
     operator.sees_it_go("broker_down");
 }
 
@@ -220,7 +219,7 @@ fn voter_that_is_gone_for_good_is_removed() {
     });
     let follower = if cluster.active_controller() == 11 { 12 } else { 11 };
     cluster.node(follower).kill();
-    let finding = operator.sees("voter_silent", "remove-controller");
+    let finding = operator.sees("voter_silent", "kavka retire");
     assert!(
         finding.exit_code == 2 && finding.json["since_ms_ago"].is_i64(),
         "{finding:?}"

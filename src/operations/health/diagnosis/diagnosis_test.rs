@@ -36,7 +36,7 @@ fn kinds_of(overview: &Overview) -> Vec<Kind> {
         .collect()
 }
 
-fn commands_of(overview: &Overview) -> String {
+pub(super) fn commands_of(overview: &Overview) -> String {
     let steps = diagnosis_of(overview)
         .into_iter()
         .flat_map(|finding| finding.advice);
@@ -75,7 +75,7 @@ pub(super) fn full(shortage: Shortage) -> TroubleKind {
 }
 
 /// Adds a topic with one partition.
-fn add_topic(overview: &mut Overview, name: &str, replicas: &[i32], leader: Option<i32>) {
+pub(super) fn add_topic(overview: &mut Overview, name: &str, replicas: &[i32], leader: Option<i32>) {
     let partition = Partition {
         index: 0,
         leader,

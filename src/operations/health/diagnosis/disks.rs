@@ -12,6 +12,7 @@ use kavka_cluster_client::Partition;
 use kavka_cluster_client::admin::log_dirs::LogDir;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::{Shortage, TroubleKind};
+use kavka_concepts::self_healing::HealingPurpose;
 use kavka_shell::units::bytes;
 
 /// A disk counts as nearly full when this share of it is used. The balancer keeps disks below it too.
@@ -133,13 +134,15 @@ fn failed(case: &Case<'_>, id: i32, path: &str, cause: Option<&str>) -> Finding 
     let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
     let title = format!("The disk {} of broker {id} has failed{cause}.", name(path));
     let effect = "Its replicas are offline until the broker starts again.";
-    let finding = Finding::new(Kind::DiskFailed, Level::Trouble, title, effect)
-        .step(
-            "Fix the disk so that it keeps its files, and restart the broker. The broker's log has the \
+    let finding = Finding::new(Kind::DiskFailed, Level::Trouble, title, effect).step(
+        "Fix the disk so that it keeps its files, and restart the broker. The broker's log has the \
              error.",
-        )
-        .step("Or copy its replicas from their leaders to other brokers:")
-        .command(drain_command(case, id, path));
+    );
+    let finding = case.healed_or(finding, (HealingPurpose::RebuildDisk, id), |finding| {
+        finding
+            .step("Or copy its replicas from their leaders to other brokers:")
+            .command(drain_command(case, id, path))
+    });
     let restart = "restart the broker with a new disk, formatted as docs/guides/cluster.md says, or without \
          this one in log.dirs";
     match loss_with_disk(case, id) {
@@ -234,12 +237,18 @@ fn full(case: &Case<'_>, id: i32, path: &str, shortage: Shortage) -> Finding {
             "Its file system has room, but refuses it to the node, as with an exceeded quota. Raise the quota \
              for bytes and files of the node's user or project, or delete other files that count against it.",
         ),
-        (Shortage::Bytes, Some(directory)) => with_ways_to_space(case, with_limit_of_setting(finding, directory), directory),
+        (Shortage::Bytes, Some(directory)) => with_ways_to_space(case, id, with_limit_of_setting(finding, directory), directory),
         (Shortage::Bytes, None) => finding.step("Enlarge its file system, or delete other files on it."),
     };
     let has_replicas = directory.is_some_and(|directory| !directory.replicas.is_empty());
     let mut siblings = log_dirs.into_iter().flatten().filter(|other| other.path != path);
-    match has_replicas && siblings.any(has_room) {
+    let mut in_hand = case
+        .overview
+        .healing()
+        .into_iter()
+        .flat_map(|it| it.tasks_in_hand());
+    let is_relieved = in_hand.any(|task| (task.purpose, task.broker) == (HealingPurpose::RelieveDisk, id));
+    match has_replicas && !is_relieved && siblings.any(has_room) {
         true => finding
             .step("Or move all its replicas away, so that they take records again:")
             .command(drain_command(case, id, path)),
@@ -282,12 +291,13 @@ fn nearly_full(case: &Case<'_>, id: i32, directory: &LogDir) -> Option<Finding> 
     );
     Some(with_ways_to_space(
         case,
+        id,
         Finding::new(Kind::DiskNearlyFull, Level::Advice, title, effect),
         directory,
     ))
 }
 
-fn with_ways_to_space(case: &Case<'_>, finding: Finding, directory: &LogDir) -> Finding {
+fn with_ways_to_space(case: &Case<'_>, id: i32, finding: Finding, directory: &LogDir) -> Finding {
     let used = directory
         .total_bytes
         .unwrap_or(0)
@@ -309,9 +319,11 @@ fn with_ways_to_space(case: &Case<'_>, finding: Finding, directory: &LogDir) -> 
         .values()
         .flat_map(|broker| broker.log_dirs.iter().flatten());
     if directories.any(has_room) {
-        finding = finding
-            .step("Or move replicas to the disks that have room:")
-            .command(case.command("balance", "--execute"));
+        finding = case.healed_or(finding, (HealingPurpose::RelieveDisk, id), |finding| {
+            finding
+                .step("Or move replicas to the disks that have room:")
+                .command(case.command("balance", "--execute"))
+        });
     }
     // The largest tiered topic and the largest other one get a step each. Only the latter loses records.
     let large = large_topics::on_disk(directory);

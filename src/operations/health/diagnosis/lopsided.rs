@@ -52,21 +52,24 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     findings
 }
 
-/// While brokers are down, or partitions are catching up or moving, an even spread cannot be expected.
+/// While brokers are down, partitions are catching up or moving, or self-healing is about to move some, an
+/// even spread cannot be expected.
 fn is_settled(overview: &Overview) -> bool {
     let is_up = |broker: &Broker| broker.state == BrokerState::Running && broker.log_dirs.is_some();
     let are_partitions_well = overview
         .partitions
         .as_ref()
         .is_some_and(|all| all.in_trouble.is_empty());
-    overview.has_read(Part::Partitions) && overview.brokers.values().all(is_up) && are_partitions_well
+    let is_healing = overview.healing().is_some_and(|it| it.has_task_in_hand());
+    !is_healing
+        && overview.has_read(Part::Partitions)
+        && overview.brokers.values().all(is_up)
+        && are_partitions_well
 }
 
 fn with_balance(case: &Case<'_>, finding: Finding) -> Finding {
     finding
-        .step(
-            "Even them out. Without --execute this only prints the plan, and --throttle limits its traffic:",
-        )
+        .step("Even them out. Without --execute this only prints the plan:")
         .command(case.command("balance", "--execute"))
 }
 
@@ -89,7 +92,7 @@ fn uneven(
     for (id, broker) in &compared {
         let rack_size = compared
             .iter()
-            .filter(|(_, other)| rack_of(other) == rack_of(broker))
+            .filter(|(_, other)| other.rack() == broker.rack())
             .count();
         by_rack_size
             .entry(rack_size)
@@ -112,14 +115,14 @@ fn uneven(
     })
 }
 
-fn rack_of(broker: &Broker) -> Option<&str> {
-    broker.node.as_ref()?.rack.as_deref()
-}
-
 fn displaced_leaders(case: &Case<'_>, partitions: &[&Partition]) -> Option<Finding> {
     let displaced = partitions
         .iter()
-        .filter(|partition| partition.leader.as_ref() != partition.replicas.first())
+        .filter(|partition| {
+            let is_due =
+                |id: &i32| partition.leader != Some(*id) && !case.overview.in_maintenance.contains(id);
+            partition.replicas.first().is_some_and(is_due)
+        })
         .count();
     let tolerated = partitions.len() * DISPLACED_PERCENT_MAX / 100;
     (displaced >= COUNT_MARGIN && displaced > tolerated).then(|| {

@@ -5,7 +5,7 @@
 //! finding        what a finding consists of, and the order of its kinds
 //! wording        names and lists in sentences
 //! nodes, routes, clocks, disks, damage, store, security, partitions, topics, internal_topics, transactions,
-//! groups/, protection, mirrors, backups, moves, lopsided
+//! groups/, protection, mirrors, backups, healing, moves, lopsided
 //!                one subject each
 //! clients        applications that leak, or have mistyped a topic
 //! refusals, complaints
@@ -24,6 +24,7 @@ mod disks;
 mod finding;
 mod gaps;
 mod groups;
+mod healing;
 mod internal_topics;
 mod lopsided;
 mod mirrors;
@@ -70,7 +71,7 @@ pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
         overview,
         circumstances,
     };
-    let subjects: [fn(&Case<'_>) -> Vec<Finding>; 19] = [
+    let subjects: [fn(&Case<'_>) -> Vec<Finding>; 20] = [
         nodes::findings,
         routes::findings,
         clocks::findings,
@@ -86,6 +87,7 @@ pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
         protection::findings,
         mirrors::findings,
         backups::findings,
+        healing::findings,
         moves::findings,
         lopsided::findings,
         clients::findings,

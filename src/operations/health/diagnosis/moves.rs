@@ -34,7 +34,13 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     if !moves.is_empty() {
         findings.extend(to_absent_brokers(case, moves));
         findings.extend(slow(case, moves));
-        let title = format!("{} being moved.", partitions_are(moves.len()));
+        let of_healer = case.moves_of_healer();
+        let by_whom = match moves.keys().filter(|it| of_healer.contains(it)).count() {
+            0 => String::new(),
+            count if count == moves.len() => " by self-healing".to_owned(),
+            count => format!(", {count} of them by self-healing"),
+        };
+        let title = format!("{} being moved{by_whom}.", partitions_are(moves.len()));
         let finding = Finding::new(
             Kind::Moving,
             Level::Note,
@@ -63,10 +69,14 @@ fn stuck(partitions: &[&TopicPartition], problem: &str) -> Finding {
     Finding::new(Kind::StuckMove, Level::Advice, title, effect)
 }
 
-/// The command that takes back those of these moves for which that is safe.
+/// The command that takes back those of these moves for which that is safe. It leaves those of
+/// self-healing alone.
 pub(super) fn cancellation(case: &Case<'_>, partitions: &[&TopicPartition]) -> Option<String> {
-    let overview = case.overview;
-    let entries = partitions.iter().filter_map(|partition| {
+    let (overview, of_healer) = (case.overview, case.moves_of_healer());
+    let of_people = partitions
+        .iter()
+        .filter(|partition| !of_healer.contains(partition));
+    let entries = of_people.filter_map(|partition| {
         let Reassignment { replicas, adding, .. } = overview.moves.as_ref()?.get(*partition)?;
         let isr = &overview.metadata.partition(partition).ok()?.isr;
         // If only new replicas are in sync, going back to the old ones would lose records.
@@ -156,7 +166,9 @@ fn slow(case: &Case<'_>, moves: &Moves) -> Option<Finding> {
 fn throttle_removals(case: &Case<'_>) -> Vec<String> {
     let mut commands = Vec::new();
     for reported in case.reported() {
-        if let TroubleKind::Throttle { keys, is_default } = reported.kind {
+        if let TroubleKind::Throttle { keys, is_default } = reported.kind
+            && !(*is_default && case.is_throttle_of_healer())
+        {
             let brokers = match is_default {
                 true => "--broker-defaults".to_owned(),
                 false => format!("--broker {}", reported.node),

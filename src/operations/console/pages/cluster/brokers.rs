@@ -64,7 +64,10 @@ fn table_of_brokers(visit: &Visit, overview: &Overview) -> Markup {
         html! {
             tr {
                 td.nowrap { a href=(Link::broker(**id)) { "Broker " (id) } }
-                td { (widgets::badge(tone, state)) }
+                td {
+                    (widgets::badge(tone, state))
+                    @if overview.in_maintenance.contains(id) { " " (widgets::badge(Tone::Warn, "in maintenance")) }
+                }
                 td.nowrap { (text::or_unknown(node.map(|node| text::name(&node.address.to_string())))) }
                 td { (text::or_unknown(node.and_then(|node| node.rack.as_deref()).map(text::name))) }
                 td { (text::or_unknown(overview.version_of(**id).map(text::name))) }

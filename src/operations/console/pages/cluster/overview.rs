@@ -141,6 +141,7 @@ fn diagnosis_of(visit: &Visit, overview: &Overview, depth: Depth, is_cluster_hid
     let has_login = visit.session.user.is_some();
     html! {
         (findings::of(&findings, is_all_seen))
+        @if let Some(healing) = overview.healing() { p.muted { "Self-healing is " (healing) "." } }
         @if has_login && !findings.is_empty() {
             p.muted { "The commands also need your login, as " code { "--command-config FILE" } "." }
         }
@@ -209,7 +210,10 @@ fn figures(overview: &Overview, [groups, lagging]: [Option<String>; 2]) -> Marku
         (
             "Brokers",
             linked("brokers", format!("{running} of {}", overview.brokers.len())),
-            html! { "running" },
+            html! {
+                "running"
+                @if let count @ 1.. = overview.in_maintenance.len() { ", " (count) " in maintenance" }
+            },
         ),
         (
             "Topics",

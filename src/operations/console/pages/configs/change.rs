@@ -131,7 +131,7 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
             (values::shown(key, Some(new), false), Some(new.clone())),
             ("value", new.as_str()),
         ),
-        ConfigChange::Delete(_) => (config.default_value(entry).await, ("default", "true")),
+        _ => (config.default_value(entry).await, ("default", "true")),
     };
     // Other brokers may have another value than this one, unless it is that of all brokers.
     let is_known = !config.is_for_all_brokers() || entry.config_source == DynamicDefaultBrokerConfig as i8;

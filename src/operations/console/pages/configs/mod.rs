@@ -22,6 +22,7 @@ use crate::view::{Section, Tone, text, widgets};
 use crate::visit::Visit;
 use kavka_cluster_client::admin::configs::ConfigEntry;
 use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::self_healing::JOURNAL;
 use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::describe::ConfigSource;
 use kavka_config::dynamic_config::changeable_for_listener;
@@ -127,7 +128,7 @@ fn row(visit: &Visit, resource: &ConfigResource, entry: &ConfigEntry) -> Markup 
             td.wide { (values::shown(&entry.name, entry.value.as_deref(), entry.is_sensitive)) }
             td { (source(entry.config_source)) }
             td.number {
-                @if visit.may_change() && is_changeable {
+                @if visit.may_change() && is_changeable && entry.name.as_str() != JOURNAL {
                     a href=(link(visit, "config", resource, &entry.name)) aria-label={ "Change " (entry.name.as_str()) } { "Change" }
                 }
             }

@@ -11,6 +11,7 @@ use crate::reply::{ConsoleResult, Problem, ProblemKind};
 use crate::view::{Page, text};
 use crate::visit::Visit;
 use kavka_cluster_client::admin::configs::ConfigEntry;
+use kavka_concepts::self_healing::JOURNAL;
 use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::describe::ConfigSource;
 use kavka_config::dynamic_config::changeable_for_listener;
@@ -107,7 +108,8 @@ impl<'a> NamedConfig<'a> {
         let find = |key: &str| entries.iter().find(|entry| entry.name.as_str() == key);
         let inherited = || find(changeable_for_listener(self.key)?);
         let missing = || Problem::not_found(format!("There is no config {} that can be set.", self.key));
-        find(self.key).or_else(inherited).ok_or_else(missing)
+        let entry = find(self.key).or_else(inherited);
+        entry.filter(|_| self.key != JOURNAL).ok_or_else(missing)
     }
 
     /// The value that the target has now. That of all brokers may be hidden by this broker's own.

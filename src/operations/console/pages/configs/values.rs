@@ -5,6 +5,7 @@ use maud::{Markup, html};
 use crate::fields;
 use crate::reply::{ConsoleResult, Problem};
 use crate::view::text;
+use kavka_concepts::self_healing::JOURNAL;
 use kavka_config::{ConfigDefinition, ConfigType, support};
 use kavka_shell::duration;
 
@@ -65,6 +66,8 @@ pub(super) fn shown(key: &str, value: Option<&str>, is_sensitive: bool) -> Marku
     html! {
         @if is_sensitive {
             em.muted { "secret" }
+        } @else if key == JOURNAL && value.is_some() {
+            em.muted { "kept by self-healing" }
         } @else if let Some(value) = value {
             span.mono { (text::name(value)) }
             @if let Some(words) = value.parse().ok().and_then(|number| in_words(key, number)) {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use maud::{Markup, html};
 
-use super::{brokers, page, partition_link};
+use super::{brokers, page, partition_link, reports};
 use crate::link::Link;
 use crate::pages::refusal::{self, Need};
 use crate::reply::{ConsoleResult, Problem, Reply};
@@ -17,6 +17,7 @@ use kavka_balance::layout::{Drain, Layout};
 use kavka_balance::planner::{self, Change, Goal, Load, Move, Place, Plan, Wishes};
 use kavka_balance::{MIN_DIFFERENCE_BYTES, report, survey};
 use kavka_collections::stable_sort::StableSort;
+use kavka_health::healing::Healing;
 use kavka_security::acl::AclOperation::Describe;
 use kavka_shell::ToolError;
 
@@ -32,10 +33,12 @@ async fn plan(visit: &Visit) -> ConsoleResult<(Layout, Plan)> {
     if count_replicas(visit).await? > REPLICAS_MAX {
         return Err(too_large());
     }
-    let layout = survey::look(&visit.cluster).await.map_err(|error| match error {
-        ToolError::Cluster(error) => refusal::problem(&error, &[Need::Cluster(Describe)]),
-        error => error.into(),
-    })?;
+    let layout = survey::look_to_plan(&visit.cluster)
+        .await
+        .map_err(|error| match error {
+            ToolError::Cluster(error) => refusal::problem(&error, &[Need::Cluster(Describe)]),
+            error => error.into(),
+        })?;
     let deadline = Instant::now() + PLANNING_TIME_MAX;
     let planning = tokio::task::spawn_blocking(move || {
         let wishes = Wishes {
@@ -83,7 +86,14 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let elections = layout.due_elections(&Drain::default()).len();
     let is_up = |broker| report::state(broker, &Drain::default()) == "up";
     let is_well = plan.unmet.is_empty() && layout.brokers.iter().all(is_up);
+    let is_healing = Healing::of(&reports(visit).await).is_some_and(|it| it.has_task_in_hand());
     let body = html! {
+        @if is_healing {
+            (widgets::notice(Tone::Warn, html! {
+                strong { "Self-healing is at work, or about to begin." } " A balance would make it wait. The "
+                a href=(Link::to("")) { "overview" } " says what it does."
+            }))
+        }
         @if plan.changes.is_empty() {
             (widgets::notice(if is_well { Tone::Good } else { Tone::Plain }, html! {
                 strong { "No replica has to move." } " Moves that run already count as arrived."
@@ -132,9 +142,9 @@ fn command(visit: &Visit) -> Markup {
         download,
         html! {
             .padded {
-                pre { "kavka balance --bootstrap-server " (server) " --execute --throttle 50MB" }
+                pre { "kavka balance --bootstrap-server " (server) " --execute" }
                 p.muted {
-                    "Nothing was changed. This command plans again, limits each broker to 50 MB a second, "
+                    "Nothing was changed. This command plans again, moves as fast as the clients allow, "
                     "and removes its throttles in the end. Add " code.nowrap { "--command-config" }
                     " if the listener needs a login."
                 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 
-use super::{brokers, ends_of, partition_link};
+use super::{HOW_TO_STOP_HEALING, brokers, ends_of, moves_of_healer, partition_link};
 use crate::link::Link;
 use crate::pages::confirmation::{self, PARTITIONS_MAX};
 use crate::pages::refusal::{ExplainDenial, Need};
@@ -121,6 +121,12 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
             "There is nothing to cancel. The move may have ended.",
         ));
     }
+    let (of_healer, asked) = (moves_of_healer(visit).await, all.len());
+    all.retain(|partition, _| !of_healer.contains(partition));
+    if all.is_empty() {
+        return Err(Problem::invalid(HOW_TO_STOP_HEALING));
+    }
+    let spares_healer = all.len() < asked;
     let metadata = metadata_of(visit, &all).await?;
     let lossy = take_out_lossy(&metadata, &mut all);
     if all.is_empty() {
@@ -139,6 +145,7 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
             @if beyond > 0 { " The console leaves " (text::counted(beyond, "move")) " for a second round." }
         }))
         @if !lossy.is_empty() { (widgets::notice(Tone::Bad, html! { (about_lossy(&lossy)) })) }
+        @if spares_healer { (widgets::notice(Tone::Plain, html! { (HOW_TO_STOP_HEALING) })) }
         .card { (table(visit, &all, &metadata)) }
         p.muted {
             "Throttles stay as they are. " code { "kavka reassign-partitions --verify" }

@@ -2,7 +2,7 @@
 
 use maud::html;
 
-use super::{brokers, page, partition_link};
+use super::{brokers, page, partition_link, reports};
 use crate::link::Link;
 use crate::pages::confirmation::{self, PARTITIONS_MAX};
 use crate::pages::refusal::{ExplainDenial, Need};
@@ -23,8 +23,8 @@ struct DueElection {
     preferred: i32,
 }
 
-/// Also returns the number of partitions whose preferred leader is down or out of sync.
-fn due_elections(metadata: &Metadata) -> (Vec<DueElection>, usize) {
+/// Also returns the number of partitions whose preferred leader is down, out of sync or in maintenance.
+fn due_elections(metadata: &Metadata, in_maintenance: &[i32]) -> (Vec<DueElection>, usize) {
     let (mut due, mut unready) = (Vec::new(), 0_usize);
     for (name, topic) in metadata.known_topics() {
         for partition in &topic.partitions {
@@ -34,7 +34,9 @@ fn due_elections(metadata: &Metadata) -> (Vec<DueElection>, usize) {
             if partition.leader == Some(preferred) {
                 continue;
             }
-            if partition.isr.contains(&preferred) && !partition.offline_replicas.contains(&preferred) {
+            let is_in_sync =
+                partition.isr.contains(&preferred) && !partition.offline_replicas.contains(&preferred);
+            if is_in_sync && !in_maintenance.contains(&preferred) {
                 due.push(DueElection {
                     partition: TopicPartition::new(name, partition.index),
                     leader: partition.leader,
@@ -50,7 +52,8 @@ fn due_elections(metadata: &Metadata) -> (Vec<DueElection>, usize) {
 
 pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let metadata = visit.cluster.metadata(None).await?;
-    let (mut due, unready) = due_elections(&metadata);
+    let in_maintenance = Vec::from_iter(reports(visit).await.into_iter().flat_map(|it| it.in_maintenance));
+    let (mut due, unready) = due_elections(&metadata, &in_maintenance);
     // No more partitions than this fit into the form.
     let postponed = due.len().saturating_sub(PARTITIONS_MAX);
     due.truncate(PARTITIONS_MAX);
@@ -76,7 +79,7 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
         @if due.is_empty() {
             .card { (widgets::empty("No election is due", html! {
                 p {
-                    "Of the partitions that you may see, each is led by its first replica if that is in sync."
+                    "Of the partitions that you may see, each is led by its first replica if that can lead."
                 }
             })) }
         } @else {
@@ -88,7 +91,8 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
         }
         @if unready > 0 {
             p.muted {
-                "The preferred leader of " (text::counted(unready, "partition")) " is down or out of sync."
+                "The preferred leader of " (text::counted(unready, "partition")) " is down or out of sync"
+                @if !in_maintenance.is_empty() { ", or in maintenance" } "."
             }
         }
         @if postponed > 0 {

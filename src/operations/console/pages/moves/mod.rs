@@ -14,14 +14,19 @@ mod elections;
 mod running;
 mod throttles;
 
+use std::collections::BTreeSet;
+
 use maud::{Markup, html};
 
 use super::Route;
 use crate::link::Link;
 use crate::view::Section::Moves;
 use crate::view::{Page, text, widgets};
+use crate::visit::Visit;
 use kavka_cluster_client::admin::reassignments::Reassignment;
 use kavka_concepts::TopicPartition;
+use kavka_concepts::node_report::NodeReport;
+use kavka_health::healing::{Healing, reports_of_brokers};
 
 /// A route `shows` a page, `prepares` a change with a form or a preview, or `changes` the cluster on a POST.
 pub(super) const ROUTES: &[Route] = &[
@@ -43,6 +48,20 @@ fn page(tab: &str, body: Markup) -> Page {
     let tabs = tabs.map(|(path, name)| (Link::to(path), name));
     Page::new("Moves", html! { (widgets::tabs(&tabs, tab)) (body) })
 }
+
+async fn reports(visit: &Visit) -> Vec<NodeReport> {
+    reports_of_brokers(&visit.cluster_with_short_timeouts()).await
+}
+
+/// The console does not cancel these, because self-healing would only start them again.
+async fn moves_of_healer(visit: &Visit) -> BTreeSet<TopicPartition> {
+    Healing::of(&reports(visit).await)
+        .map(|it| it.own_moves())
+        .unwrap_or_default()
+}
+
+const HOW_TO_STOP_HEALING: &str = "The console does not cancel the moves of self-healing, which would start them \
+    again. Set kavka.self.healing to off for all brokers, and it cancels them where that is safe.";
 
 fn partition_link(partition: &TopicPartition) -> Markup {
     html! { a href=(Link::topic(&partition.topic)) { (text::name(&partition.to_string())) } }

@@ -1,12 +1,12 @@
 //! The reassignments that run, and the copies between log directories, with their progress in bytes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use maud::{Markup, html};
 
 use super::throttles::Throttles;
-use super::{brokers, ends_of, page, partition_link};
+use super::{HOW_TO_STOP_HEALING, brokers, ends_of, moves_of_healer, page, partition_link};
 use crate::history::{CopiedBytes, CopyPace};
 use crate::link::Link;
 use crate::pages::confirmation;
@@ -60,6 +60,7 @@ struct Progress<'a> {
     throttles: Throttles,
     /// By [`copy_key`].
     paces: BTreeMap<u64, CopyPace>,
+    of_healer: BTreeSet<TopicPartition>,
 }
 
 fn copy_key(partition: &TopicPartition, new_replica: i32) -> u64 {
@@ -90,10 +91,18 @@ impl<'a> Progress<'a> {
             .add_copies(visit.now_ms, copies);
         let mut partitions = Vec::from_iter(shown.iter().map(|(partition, _)| partition));
         partitions.sort_unstable();
+        let (throttles, of_healer) = match partitions.is_empty() {
+            true => Default::default(),
+            false => tokio::join!(
+                Throttles::read(visit, &partitions, answering),
+                moves_of_healer(visit)
+            ),
+        };
         Self {
             stored,
-            throttles: Throttles::read(visit, &partitions, answering).await,
+            throttles,
             paces,
+            of_healer,
         }
     }
 
@@ -162,8 +171,12 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let table = table.paged(rows, keys, |(partition, reassignment)| {
         row(visit, partition, reassignment, &progress, is_down)
     });
-    let cancel =
-        html! { @if visit.may_change() { a.danger href=(Link::to("moves-cancel")) { "Cancel all" } } };
+    let of_healer = all
+        .iter()
+        .filter(|(partition, _)| progress.of_healer.contains(partition))
+        .count();
+    let may_cancel = visit.may_change() && of_healer < all.len();
+    let cancel = html! { @if may_cancel { a.danger href=(Link::to("moves-cancel")) { "Cancel all" } } };
     let content = html! {
         @if all.is_empty() {
             .card { (widgets::empty("No partition is being reassigned", html! {
@@ -173,6 +186,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
             (widgets::card_with(text::counted(all.len(), "reassignment"), cancel, table))
             p.muted {
                 "All throttled moves of a broker share its throttle. Rates are measured while this page is open."
+                @if of_healer > 0 { " " (HOW_TO_STOP_HEALING) }
             }
         }
         (directory_copies(visit, &stored))
@@ -263,7 +277,9 @@ fn row(
                 @if reassignment.adding.is_empty() { span.muted { "It waits for replicas to be in sync." } }
             }
             td.number {
-                @if visit.may_change() {
+                @if known.of_healer.contains(partition) {
+                    (widgets::badge(Tone::Plain, "self-healing"))
+                } @else if visit.may_change() {
                     a href=(cancel) aria-label={ "Cancel " (partition.to_string()) } { "Cancel" }
                 }
             }

@@ -26,9 +26,6 @@ const UNLIMITED: u64 = i64::MAX.cast_unsigned();
 impl Throttles {
     /// What cannot be read is shown as unknown.
     pub(super) async fn read(visit: &Visit, partitions: &[&TopicPartition], brokers: &[i32]) -> Self {
-        if partitions.is_empty() {
-            return Self::default();
-        }
         let topics = confirmation::topics_of(partitions.iter().copied());
         let mut resources = Vec::from_iter(topics.iter().map(|topic| ConfigResource::topic(topic)));
         resources.extend(brokers.iter().map(|id| ConfigResource::broker(*id)));

@@ -4,10 +4,12 @@
 //! lately.
 //!
 //! ```text
-//! quorum   a quorum that one loss would stop
-//! slow     the broker or the link that slows the others
+//! maintenance   the brokers that are in maintenance
+//! quorum        a quorum that one loss would stop
+//! slow          the broker or the link that slows the others
 //! ```
 
+mod maintenance;
 #[cfg(test)]
 mod nodes_test;
 mod quorum;
@@ -23,6 +25,7 @@ use crate::overview::{Broker, BrokerState, Part, Trouble, Voter};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::ids::uuid_text;
 use kavka_concepts::node_report::TroubleKind;
+use kavka_concepts::self_healing::HealingPurpose;
 use kavka_shell::units::counted;
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
@@ -48,6 +51,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     findings.extend(silent.iter().map(|voter| silent_voter(case, voter, to_spare)));
     findings.extend(quorum::findings(case));
     findings.extend(slow::findings(case));
+    findings.extend(maintenance::findings(case));
     // A new machine is the best way, unless it gives up a last copy.
     for finding in &mut findings {
         finding.advice.stable_sort_by_key(|step| step.loses_records);
@@ -230,11 +234,15 @@ fn down_broker(case: &Case<'_>, id: i32, broker: &Broker) -> Finding {
     if case.overview.is_quorum_lost {
         return finding;
     }
-    with_way_to_replace(case, with_new_machine(case, finding, id), id, broker)
+    with_way_to_remove(case, with_new_machine(case, finding, id), id, broker)
+}
+
+fn retire_command(case: &Case<'_>, id: i32) -> String {
+    case.command("retire", &format!("--node {id} --execute"))
 }
 
 /// Adds the next thing to do if the broker is gone for good.
-fn with_way_to_replace(case: &Case<'_>, finding: Finding, id: i32, broker: &Broker) -> Finding {
+fn with_way_to_remove(case: &Case<'_>, finding: Finding, id: i32, broker: &Broker) -> Finding {
     let moves = case.overview.moves.iter().flatten();
     let coming = moves.filter(|(_, reassignment)| reassignment.adding.contains(&id));
     if let Some(command) = cancellation(case, &Vec::from_iter(coming.map(|(partition, _)| partition))) {
@@ -242,44 +250,32 @@ fn with_way_to_replace(case: &Case<'_>, finding: Finding, id: i32, broker: &Brok
             .step("If it is gone for good, cancel the reassignments to it, and ask again:")
             .command(command);
     }
-    let drain = case.command("drain", &format!("--broker {id} --execute"));
-    let partitions = case
-        .overview
-        .partitions
-        .iter()
-        .flat_map(|partitions| &partitions.in_trouble);
-    // These are the replica sets of the broker's partitions that are in trouble.
-    let own_sets = Vec::from_iter(
-        partitions
-            .map(|(_, set)| set)
-            .filter(|set| set.members.contains(&id)),
-    );
-    let most_replicas = own_sets.iter().map(|set| set.members.len()).max().unwrap_or(0);
-    let usable_brokers = case
-        .overview
-        .brokers
-        .values()
-        .filter(|broker| broker.takes_replicas())
-        .count();
     if broker.replicas == 0 && case.overview.has_read(Part::Partitions) {
-        finding
-            .losing_step("If it is gone for good, unregister it. That gives up any last copy on its disks:")
-            .command(case.command("cluster", &format!("unregister --id {id}")))
-    } else if most_replicas > usable_brokers {
-        let step = format!(
-            "If it is gone for good, start another broker in its place first, because some partitions need \
-             {most_replicas} brokers that run and are not cordoned. Then move its replicas there:"
-        );
-        finding.step(step).command(drain)
-    } else {
-        let step = if own_sets.iter().any(|set| set.leader.is_none()) {
-            "If it is gone for good, move its replicas to the other brokers. This cannot bring back a \
-             partition that is offline:"
-        } else {
-            "If it is gone for good, move its replicas to the other brokers:"
-        };
-        finding.step(step).command(drain)
+        return finding
+            .step("If it is gone for good, retire it, which unregisters it:")
+            .command(retire_command(case, id));
     }
+    let in_trouble = case.overview.partitions.iter().flat_map(|it| &it.in_trouble);
+    let own_sets = in_trouble
+        .map(|(_, set)| set)
+        .filter(|set| set.members.contains(&id));
+    let most_replicas = own_sets.clone().map(|set| set.members.len()).max().unwrap_or(0);
+    let usable_brokers = case.overview.brokers.values().filter(|it| it.takes_replicas());
+    let step = if most_replicas > usable_brokers.count() {
+        format!(
+            "If it is gone for good, start another broker in its place first, because some partitions need \
+             {most_replicas} brokers that run and are not cordoned. Then retire it, which moves its replicas there:"
+        )
+    } else if own_sets.clone().any(|set| set.leader.is_none()) {
+        "If it is gone for good, retire it, which moves its replicas to the other brokers. This cannot bring \
+         back a partition that is offline, and does not give up a last copy unless you add --accept-loss:"
+            .to_owned()
+    } else {
+        "If it is gone for good, retire it, which moves its replicas to the other brokers:".to_owned()
+    };
+    case.healed_or(finding, (HealingPurpose::RebuildBroker, id), |finding| {
+        finding.step(step).command(retire_command(case, id))
+    })
 }
 
 fn silent_voter(case: &Case<'_>, voter: &Voter, to_spare: usize) -> Finding {
@@ -328,7 +324,7 @@ fn silent_voter(case: &Case<'_>, voter: &Voter, to_spare: usize) -> Finding {
         // Only a static quorum has no directory ids, and its voters cannot be removed.
         true => finding,
         false => finding
-            .step("If it is gone for good, remove it from the quorum:")
-            .command(remove),
+            .step("If it is gone for good, retire it, which takes it out of the quorum:")
+            .command(retire_command(case, id)),
     }
 }

@@ -1,11 +1,12 @@
 //! Tests whom the findings about nodes blame, and when they stay quiet.
 
-use crate::diagnosis::diagnosis_test::{broker, cluster_of, diagnosis_of, full};
+use crate::diagnosis::diagnosis_test::{add_topic, broker, cluster_of, commands_of, diagnosis_of, full};
 use crate::overview::{Broker, BrokerState, Overview, Part, Partitions, Trouble, Voter};
 use kavka_client::Address;
 use kavka_cluster_client::Node;
 use kavka_cluster_client::admin::replica_sets::ReplicaSet;
 use kavka_concepts::node_report::{Delays, NodeReport, Shortage, TroubleKind};
+use kavka_concepts::self_healing::{HealingMode, HealingPurpose, HealingReport, HealingStage, HealingTask};
 
 fn cluster<const N: usize>(troubles: [Vec<TroubleKind>; N]) -> Overview {
     let mut overview = cluster_of(troubles.map(broker));
@@ -183,4 +184,100 @@ fn nobody_is_told_to_start_or_to_wait_for_a_broker_that_runs_on_a_full_disk() {
     for wrong in ["Bring back", "Wait for", "Start the controllers"] {
         assert!(!text.contains(wrong), "{text}");
     }
+}
+
+#[test]
+fn maintenance_is_advised_for_one_slow_broker_that_is_near_and_has_a_successor() {
+    let is_advised = |change: fn(&mut Overview)| {
+        let mut overview = cluster([waits_for(3), waits_for(3), vec![], vec![]]);
+        for (id, broker) in &mut overview.brokers {
+            let (id, address, rack) = (*id, Address::new("host", 9092), Some((id % 2).to_string()));
+            broker.node = Some(Node { id, address, rack });
+        }
+        add_topic(&mut overview, "t", &[3, 1], Some(3));
+        let topic = overview.metadata.topics.get_mut("t").unwrap();
+        topic.as_mut().unwrap().partitions[0].isr.push(1);
+        change(&mut overview);
+        commands_of(&overview).contains("maintenance --node 3")
+    };
+    assert!(is_advised(|_| ()));
+    assert!(!is_advised(|it| report(it, 1).troubles.clear()));
+    assert!(!is_advised(|it| add_topic(it, "t", &[3, 1], Some(3))));
+    assert!(!is_advised(|it| it.in_maintenance.extend([4])));
+    assert!(!is_advised(
+        |it| it.brokers.get_mut(&4).unwrap().report = broker(waits_for(2)).report
+    ));
+}
+
+#[test]
+fn nobody_is_told_to_do_what_self_healing_has_in_hand() {
+    let failed = TroubleKind::DiskFailed {
+        path: "/data".to_owned(),
+        cause: "EIO".to_owned(),
+    };
+    let throttle = TroubleKind::Throttle {
+        keys: vec!["rate".to_owned()],
+        is_default: true,
+    };
+    let advised = |mode, stage: HealingStage, failure: Option<&str>| {
+        let mut overview = cluster([vec![throttle.clone()], vec![failed.clone()], vec![]]);
+        overview.moves = Some(Default::default());
+        overview.brokers.insert(
+            3,
+            Broker {
+                replicas: 1,
+                ..Broker::default()
+            },
+        );
+        let tasks = [
+            (HealingPurpose::RebuildDisk, 2),
+            (HealingPurpose::RebuildBroker, 3),
+        ];
+        let tasks = tasks.map(|(purpose, broker)| HealingTask {
+            purpose,
+            broker,
+            stage: stage.clone(),
+        });
+        report(&mut overview, 1).self_healing = Some(HealingReport {
+            mode,
+            is_elected: true,
+            tasks: tasks.into(),
+            moving: Vec::new(),
+            bytes_per_second: (mode == HealingMode::On).then_some(1),
+            failure: failure.map(str::to_owned),
+        });
+        ["drain --broker 2", "retire --node 3", "--delete-config"]
+            .map(|it| commands_of(&overview).contains(it))
+    };
+    let due = || HealingStage::Due { at_ms: 60_000 };
+    let waiting = HealingStage::Waiting {
+        reason: String::new(),
+    };
+    assert_eq!(advised(HealingMode::On, due(), None), [false; 3]);
+    assert_eq!(advised(HealingMode::On, waiting, None), [true, true, false]);
+    assert_eq!(advised(HealingMode::On, due(), Some("denied")), [true; 3]);
+    assert_eq!(advised(HealingMode::DryRun, due(), None), [true; 3]);
+}
+
+#[test]
+fn self_healing_that_depends_on_the_broker_or_has_none_is_a_finding() {
+    let mut overview = cluster([vec![], vec![]]);
+    overview.has_ignored_healing = true;
+    assert_eq!(
+        titles(&overview),
+        ["kavka.self.healing is set, but no broker can heal the cluster."]
+    );
+    for (id, mode) in [(1, HealingMode::Off), (2, HealingMode::On)] {
+        report(&mut overview, id).self_healing = Some(HealingReport {
+            mode,
+            ..HealingReport::default()
+        });
+    }
+    assert_eq!(
+        titles(&overview),
+        [
+            "kavka.self.healing is on, but no broker is elected to do it.",
+            "kavka.self.healing is off for broker 1 and on for broker 2."
+        ]
+    );
 }

@@ -107,7 +107,7 @@ fn in_one_place(
     );
     let effect = format!("If that {noun} fails, {STOPS}.");
     Some(Finding::new(Kind::QuorumFragile, Level::Advice, title, effect).step(format!(
-        "Add a controller on another {noun}, and then stop and remove one of these, as docs/guides/cluster.md \
-         says."
+        "Add a controller on another {noun}, as docs/guides/cluster.md says, and then remove one of these \
+         with `kavka retire --node N`."
     )))
 }

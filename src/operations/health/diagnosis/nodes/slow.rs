@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use super::maintenance;
 use crate::diagnosis::Case;
 use crate::diagnosis::finding::{Finding, Kind, Level};
 use crate::diagnosis::wording::named;
@@ -35,15 +36,11 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         }
     }
     let starved = outliers(case, |it| it.timers_percent, LATE_TIMERS_PERCENT_MIN);
-    findings.extend(
-        starved
-            .iter()
-            .map(|(id, percent)| starved_broker(case, *id, *percent)),
-    );
+    let mut slow = Vec::from_iter(starved.iter().map(|(id, percent)| starved_broker(*id, *percent)));
     let syncing = outliers(case, |it| it.syncs_percent, LATE_SYNCS_PERCENT_MIN);
     for (id, percent) in &syncing {
         if !starved.contains_key(id) && !case.has_bad_disk(*id) {
-            findings.push(slow_disk(case, *id, *percent));
+            slow.push(slow_disk(*id, *percent));
         }
     }
     awaited.retain(|id, _| !starved.contains_key(id) && !syncing.contains_key(id));
@@ -52,9 +49,11 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         // If two brokers wait only for each other, neither is to blame.
         match only_leader(*id).filter(|leader| only_leader(*leader) == Some(*id)) {
             Some(other) => findings.extend((*id < other).then(|| slow_link([*id, other]))),
-            None => findings.push(slow_follower(case, *id, leaders)),
+            None => slow.push(slow_follower(case, *id, leaders)),
         }
     }
+    let is_alone = slow.len() == 1;
+    findings.extend(slow.into_iter().map(|it| it.finding(case, is_alone)));
     findings
 }
 
@@ -74,17 +73,50 @@ fn outliers(case: &Case<'_>, measure: fn(&Delays) -> Option<u32>, percent_min: u
     late.filter(stands_out).copied().collect()
 }
 
-fn slow_broker(case: &Case<'_>, id: i32, title: String, evidence: String, remedy: &str) -> Finding {
-    let effect = format!("{evidence} Producers with acks=all wait for it, and consumers get records later.");
-    Finding::new(Kind::SlowBroker, Level::Advice, title, effect)
-        .step(remedy)
-        .step(
-            "If that takes long, stop it, so that the others go on without it. Check first that it can stop:",
-        )
-        .command(case.command("restart-check", &format!("--node {id}")))
+struct SlowBroker {
+    id: i32,
+    title: String,
+    evidence: String,
+    remedy: String,
+    /// True if it may be sound, and only far from the leaders that wait for it.
+    may_be_distant: bool,
 }
 
-fn starved_broker(case: &Case<'_>, id: i32, percent: u32) -> Finding {
+impl SlowBroker {
+    fn new(id: i32, title: String, evidence: String, remedy: &str) -> Self {
+        Self {
+            id,
+            title,
+            evidence,
+            remedy: remedy.to_owned(),
+            may_be_distant: false,
+        }
+    }
+
+    /// Maintenance is advised only if it `is_alone`. Several slow brokers point to the load, which the others
+    /// could not bear either.
+    fn finding(self, case: &Case<'_>, is_alone: bool) -> Finding {
+        let Self { id, evidence, .. } = self;
+        let effect =
+            format!("{evidence} Producers with acks=all wait for it, and consumers get records later.");
+        let mut finding = Finding::new(Kind::SlowBroker, Level::Advice, self.title, effect).step(self.remedy);
+        if self.may_be_distant {
+            finding = finding.step(format!(
+                "If a round trip to it takes about {REPLICA_LATE_MS} ms or more because it is far away, it is \
+                 sound. Leave it running, because this is the price of a distant copy."
+            ));
+        } else if is_alone && maintenance::would_relieve(case, id) {
+            finding = finding
+                .step("If clients suffer meanwhile, take its leaderships away. That moves no data, and it stays in the ISR:")
+                .command(case.command("maintenance", &format!("--node {id}")));
+        }
+        finding
+            .step("If a repair takes long, stop it, so that the others go on without it. Check first that it can stop:")
+            .command(case.command("restart-check", &format!("--node {id}")))
+    }
+}
+
+fn starved_broker(id: i32, percent: u32) -> SlowBroker {
     let title = format!("Broker {id} pauses or is short of CPU time, and slows the others.");
     let evidence = format!(
         "For {percent} % of the last half minute, its timers ran over {TIMER_LATE_MS} ms late, far more than \
@@ -92,10 +124,10 @@ fn starved_broker(case: &Case<'_>, id: i32, percent: u32) -> Finding {
     );
     let remedy = "Look on its machine for other busy processes, a CPU limit of its container, stolen time \
                   and swapping.";
-    slow_broker(case, id, title, evidence, remedy)
+    SlowBroker::new(id, title, evidence, remedy)
 }
 
-fn slow_disk(case: &Case<'_>, id: i32, percent: u32) -> Finding {
+fn slow_disk(id: i32, percent: u32) -> SlowBroker {
     let title = format!("Broker {id} has a slow disk.");
     let evidence = format!(
         "For {percent} % of the last half minute, records waited over {REPLICA_LATE_MS} ms for its syncs, far \
@@ -103,10 +135,10 @@ fn slow_disk(case: &Case<'_>, id: i32, percent: u32) -> Finding {
     );
     let remedy = "Look at the device with `iostat -x`, at its limits, and at what else uses it. If the broker \
                   gets more records than the others, `kavka balance` may spread them.";
-    slow_broker(case, id, title, evidence, remedy)
+    SlowBroker::new(id, title, evidence, remedy)
 }
 
-fn slow_follower(case: &Case<'_>, id: i32, leaders: &BTreeMap<i32, u32>) -> Finding {
+fn slow_follower(case: &Case<'_>, id: i32, leaders: &BTreeMap<i32, u32>) -> SlowBroker {
     let title = format!("Broker {id} copies records slowly, and slows the others.");
     let evidence = format!(
         "For up to {} % of the last half minute, it was over {REPLICA_LATE_MS} ms behind {}, far more than \
@@ -116,7 +148,13 @@ fn slow_follower(case: &Case<'_>, id: i32, leaders: &BTreeMap<i32, u32>) -> Find
     );
     let remedy =
         format!("{LOOK_AT_LINK} If its network is sound, look at the load of its CPU and its disks.");
-    slow_broker(case, id, title, evidence, &remedy)
+    let rack_of = |id: &i32| case.overview.brokers.get(id)?.rack();
+    SlowBroker {
+        // Only a leader in its own rack is known to be near.
+        may_be_distant: rack_of(&id).is_none()
+            || leaders.keys().all(|leader| rack_of(leader) != rack_of(&id)),
+        ..SlowBroker::new(id, title, evidence, &remedy)
+    }
 }
 
 fn slow_link(ids: [i32; 2]) -> Finding {
