@@ -95,9 +95,13 @@ impl ControllerCounters {
             self.elections_from_elr += 1;
             return;
         }
-        // A new replica can join the ISR and take over in the record that completes a reassignment.
-        let completes_move = before.has_leader() && before.is_reassigning() && change.replicas.is_some();
-        if completes_move {
+        // A new replica can join the ISR and take over in one record. That either completes the reassignment,
+        // or keeps the old leader in the ISR, which an unclean election never does.
+        let keeps_leader = change
+            .isr
+            .as_ref()
+            .is_some_and(|isr| isr.contains(&before.leader));
+        if before.has_leader() && before.is_reassigning() && (change.replicas.is_some() || keeps_leader) {
             return;
         }
         self.unclean_elections += 1;
@@ -184,5 +188,30 @@ impl ControllerService {
             [(NO_LABELS, waiting.count() as f64)],
         );
         counters.collect_elections(page);
+    }
+}
+
+#[cfg(test)]
+mod metrics_test {
+    use super::*;
+    use crate::test_support::*;
+    use kavka_metadata::notes;
+
+    #[test]
+    fn new_replica_that_joins_and_takes_over_is_no_unclean_leader() {
+        let mut fixture = Fixture::with_replicated_topic();
+        fixture.write(&[notes::change_of_summary(fixture.state.image(), 4, Some(b"a=1")).unwrap()]);
+        let request = reassignment("t", 0, Some(&[4]));
+        fixture
+            .run(|state, _, _| Ok(state.alter_partition_reassignments(&request)))
+            .unwrap();
+        let joins = fixture
+            .state
+            .alter_partition(&fixture.isr_request("t", 0, &[1, 2, 3, 4]));
+        let (records, mut counters) = (joins.unwrap().records, ControllerCounters::default());
+        let change = partition_changes(&records)[0];
+        assert_eq!((change.leader, &change.replicas), (4, &None));
+        counters.count_elections(&fixture.state, &records);
+        assert_eq!(counters.unclean_elections, 0);
     }
 }
