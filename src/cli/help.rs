@@ -38,7 +38,8 @@ const SUBJECTS: [(&str, &str); 8] = [
     (
         "The cluster",
         "init console status clients changes backup restore mirror balance drain add-replicas restart-check \
-         reassign-partitions leader-election log-dirs metadata-quorum cluster features broker-api-versions",
+         maintenance retire reassign-partitions leader-election log-dirs metadata-quorum cluster features \
+         broker-api-versions",
     ),
     (
         "A node",

@@ -19,6 +19,11 @@ impl KafkaConfig {
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         self.check_topic_defaults()?;
         protected_topics::check_entries(self.file_properties())?;
+        let in_file = self.file_properties().get("kavka.maintenance.brokers");
+        require!(
+            in_file.is_none_or(|list| list.trim().is_empty()),
+            "kavka.maintenance.brokers cannot be set in a node's file. Use kavka maintenance --node ID."
+        );
         group_config::check_node_keys(self)?;
         self.check_listener_limits()?;
         self.check_log_cleaner()?;

@@ -30,7 +30,8 @@ pub const PRINCIPAL_TAG: i32 = 27_490;
 /// In a Fetch of the metadata log and in its response: what the sender knows of the time.
 pub const CLOCK_TAG: i32 = 27_497;
 /// In AlterPartitionReassignments: the revision that the journal of self-healing must have. In one of its
-/// partitions: the replicas that it must have, or be moving to.
+/// partitions: the replicas that it must have, or be moving to. In a config of IncrementalAlterConfigs: the
+/// value that it must have.
 pub const CONDITION_TAG: i32 = 27_498;
 /// In Vote: an empty field, by which a candidate says that it has saved the last copy of the metadata.
 pub const LAST_COPY_TAG: i32 = 27_500;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::future::join_all;
 
 use crate::{Cluster, ClusterError, ClusterResult, Route, check, text};
-use kavka_concepts::{ConfigResource, ConfigResourceType};
+use kavka_concepts::{ConfigResource, ConfigResourceType, move_condition};
 use kavka_protocol::Request;
 use kavka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kavka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
@@ -24,6 +24,8 @@ const RESOURCES_PER_REQUEST: usize = 500;
 // The operations of IncrementalAlterConfigs.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
 
 // The throttles of replication: three rates of a broker, and two lists of a topic.
 pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
@@ -45,6 +47,9 @@ struct NodeAnswers<T> {
 pub enum ConfigChange {
     Set(String, String),
     Delete(String),
+    /// A controller of kavka refuses the whole request with INVALID_UPDATE_VERSION unless the config has
+    /// this value.
+    IfItIs(Option<String>, Box<Self>),
 }
 
 impl ConfigChange {
@@ -52,6 +57,10 @@ impl ConfigChange {
         let (operation, name, value) = match self {
             Self::Set(name, value) => (SET, name, Some(value)),
             Self::Delete(name) => (DELETE, name, None),
+            Self::IfItIs(value, change) => {
+                let condition = move_condition::value_is(value.as_deref());
+                return change.encode().with_unknown_tagged_fields(condition);
+            }
         };
         AlterableConfig::default()
             .with_name(text(name))
@@ -197,6 +206,25 @@ impl Cluster {
         changes: Vec<ConfigChange>,
     ) -> ClusterResult<()> {
         only(self.alter_configs(&[(resource.clone(), changes)].into()).await?)
+    }
+
+    /// Adds an entry to a cluster-wide list, or removes it. The controller keeps the other entries as they
+    /// are then, so that two callers do not overwrite each other.
+    pub async fn alter_cluster_list(&self, name: &str, entry: &str, is_added: bool) -> ClusterResult<()> {
+        let change = AlterableConfig::default()
+            .with_name(text(name))
+            .with_config_operation(if is_added { APPEND } else { SUBTRACT })
+            .with_value(Some(text(entry)));
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(ConfigResourceType::Broker.id())
+            .with_configs(vec![change]);
+        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        let read = |response: IncrementalAlterConfigsResponse| {
+            let answer = response.responses.first();
+            let answer = answer.ok_or_else(|| ClusterError::left_out("the resource"))?;
+            check(answer.error_code, answer.error_message.as_ref())
+        };
+        self.call(Route::Any, |_| request.clone(), read).await
     }
 
     /// Asks the nodes side by side. The resources under the key `None` go to any node.

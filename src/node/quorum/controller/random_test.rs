@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 
+use super::nodes::maintenance::MaintenanceRounds;
+use super::settings::configs::AlterOperation;
 use super::state::{ControllerResult, ControllerState};
 use super::test_support::*;
 use kavka_metadata::image_records::image_to_records;
-use kavka_metadata::partition::{LeaderRecoveryState, directory_id};
+use kavka_metadata::partition::{LeaderRecoveryState, PartitionRegistration, directory_id};
 use kavka_metadata::{MetadataDelta, MetadataImage};
 use kavka_protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
 use kavka_protocol::messages::{
@@ -91,7 +93,7 @@ fn random_request(fixture: &mut Fixture, random: &mut Rng) -> Option<Vec<Version
     let mut brokers = vec![1, 2, 3, 4];
     random.shuffle(&mut brokers);
     brokers.truncate(random.usize(1..=4));
-    match random.u8(..40) {
+    match random.u8(..45) {
         0..4 => {
             let previous = epoch.filter(|_| random.bool()).unwrap_or(-1);
             written(fixture.register_with_records(
@@ -144,6 +146,7 @@ fn random_request(fixture: &mut Fixture, random: &mut Rng) -> Option<Vec<Version
                 .with_directories(vec![directory.with_topics(vec![topic])]);
             written(fixture.run(|state, _, _| state.assign_replicas_to_dirs(&request)))
         }
+        32..37 => random_maintenance(fixture, random),
         _ => {
             let partition = image.topics.partition(topic_id?, 0)?;
             let mut isr = partition.replicas.clone();
@@ -154,7 +157,40 @@ fn random_request(fixture: &mut Fixture, random: &mut Rng) -> Option<Vec<Version
     }
 }
 
+/// Changes the list of the brokers in maintenance, or writes a round that acts on it.
+fn random_maintenance(fixture: &mut Fixture, random: &mut Rng) -> Option<Vec<VersionedRecord>> {
+    if random.bool() {
+        let operation = random.choice([AlterOperation::Append, AlterOperation::Subtract])?;
+        return fixture
+            .change_maintenance(operation, &random.i32(1..=4).to_string())
+            .ok();
+    }
+    for id in fixture.state.image().clone().cluster.brokers.keys() {
+        let (id, epoch) = fixture.key_of(*id);
+        fixture.state.note_heartbeat(fixture.now_ms, id, epoch);
+    }
+    let records = MaintenanceRounds::default().next(&fixture.state, fixture.now_ms, usize::MAX);
+    fixture.write(&records);
+    let image = fixture.state.image();
+    for (topic, _, partition) in image.topics.partitions() {
+        assert!(!leads_needlessly(image, partition), "{topic:?}");
+    }
+    Some(records)
+}
+
+/// True if the leader is in maintenance, and a replica that is not could lead instead.
+fn leads_needlessly(image: &MetadataImage, partition: &PartitionRegistration) -> bool {
+    let in_maintenance = image.configs.in_maintenance();
+    let can_relieve = |id: &i32| {
+        let is_online = partition.directory_of(*id) != Some(directory_id::LOST);
+        !in_maintenance.contains(id) && image.cluster.is_active(*id) && is_online
+    };
+    in_maintenance.contains(&partition.leader) && partition.isr.iter().any(can_relieve)
+}
+
 fn check_partitions(before: &MetadataImage, image: &MetadataImage) {
+    let mut in_maintenance = image.configs.in_maintenance().into_iter();
+    assert!(in_maintenance.all(|id| image.cluster.broker(id).is_some()));
     for id in image.cluster.brokers.keys() {
         let mut partitions = image.topics.partitions();
         let leads = partitions.any(|(_, _, partition)| partition.leader == *id);
@@ -184,6 +220,7 @@ fn check_partitions(before: &MetadataImage, image: &MetadataImage) {
             continue;
         };
         assert!(partition.leader_epoch > old.leader_epoch, "{topic:?}");
+        assert!(!leads_needlessly(image, partition), "{old:?} became {topic:?}");
         let had_all_records = old.isr.contains(leader) || old.elr.contains(leader);
         let completed_move = old.has_leader() && old.is_reassigning() && !partition.is_reassigning();
         let is_last_resort = old.last_known_elr == [*leader]

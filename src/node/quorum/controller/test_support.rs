@@ -410,6 +410,29 @@ impl Fixture {
     }
 }
 
+#[cfg(test)]
+impl Fixture {
+    pub(crate) fn change_maintenance(
+        &mut self,
+        operation: crate::settings::configs::AlterOperation,
+        ids: &str,
+    ) -> Result<Vec<VersionedRecord>, ApiError> {
+        use crate::settings::configs::{ConfigAlteration, RequestRoute, ResourceAlteration, ResourceChanges};
+        let alterations = [ResourceAlteration {
+            resource: kavka_concepts::ConfigResource::broker_default(),
+            changes: ResourceChanges::Incremental(vec![ConfigAlteration {
+                tagged_fields: Default::default(),
+                name: kavka_concepts::maintenance::MAINTENANCE_BROKERS.to_owned(),
+                operation,
+                value: Some(ids.to_owned()),
+            }]),
+        }];
+        let (records, mut answers) =
+            self.run(|state, _, _| state.alter_configs(RequestRoute::Direct, &alterations, false))?;
+        answers.remove(0).map(|()| records)
+    }
+}
+
 impl super::ControllerService {
     pub fn committed_image(&self) -> std::sync::Arc<kavka_metadata::MetadataImage> {
         self.status.borrow().image.clone()

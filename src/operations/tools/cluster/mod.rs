@@ -1,9 +1,10 @@
-//! The stock tools for the cluster as a whole: its nodes, its quorum, its features and its transactions.
+//! The tools for the cluster as a whole: its nodes, its quorum, its features and its transactions.
 
 mod api_versions;
 pub mod feature_levels;
 pub mod features;
 mod hanging;
+mod maintenance;
 mod nodes;
 mod quorum;
 mod quorum_description;
@@ -17,6 +18,7 @@ pub const TOOLS: &[Tool] = &[
     api_versions::TOOL,
     nodes::TOOL,
     features::TOOL,
+    maintenance::TOOL,
     quorum::TOOL,
     transactions::TOOL,
 ];

@@ -15,6 +15,7 @@ use crate::partitions::elections::{BrokerChange, registration_change};
 use crate::runtime::context::ControllerContext;
 use crate::state::{ControllerEffect, ControllerResult, ControllerState, Inputs};
 use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::ConfigResource;
 use kavka_concepts::feature_table::VersionRange;
 use kavka_concepts::ids::uuid_text;
 use kavka_concepts::metadata_version::{KRAFT_VERSION, MetadataVersion};
@@ -38,6 +39,14 @@ const EPOCH_OF_UNREGISTERED: i64 = -2;
 /// The first versions of BrokerRegistrationChangeRecord that have these fields.
 const CHANGE_VERSION_WITH_LOG_DIRS: i16 = 2;
 const CHANGE_VERSION_WITH_CORDONED_LOG_DIRS: i16 = 3;
+/// Unlike in Kafka, these end with a broker's registration. No request could delete them afterwards, and a
+/// later node with that id would start cordoned or throttled.
+const CONFIGS_OF_MOVES: [&str; 4] = [
+    "cordoned.log.dirs",
+    "follower.replication.throttled.rate",
+    "leader.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
 
 impl ControllerState {
     /// Registers a broker, or amends the registration of the same incarnation.
@@ -386,6 +395,16 @@ impl ControllerState {
             ..UnregisterBrokerRecord::default()
         };
         records.push((record.into(), 0));
+        let resource = ConfigResource::broker(broker_id);
+        let stored = self
+            .image()
+            .configs
+            .get(&resource)
+            .into_iter()
+            .flat_map(|it| it.keys());
+        let outdated = stored.filter(|key| CONFIGS_OF_MOVES.contains(&key.as_str()));
+        records.extend(outdated.map(|key| notes::config_record(&resource, key, None)));
+        records.extend(self.maintenance_bookkeeping(Some(broker_id)));
         Ok(ControllerResult::of(records, ()).with_effects(vec![ControllerEffect::Remove { broker_id }]))
     }
 }

@@ -426,3 +426,20 @@ fn broker_of_this_process_need_not_wait_for_the_session_of_its_crashed_self() {
     request.incarnation_id = own;
     fixture.register(&request).unwrap();
 }
+
+#[test]
+fn cordons_and_throttles_end_with_the_registration() {
+    let (mut fixture, resource) = (
+        Fixture::with_brokers(2),
+        kavka_concepts::ConfigResource::broker(2),
+    );
+    let keys = [
+        "cordoned.log.dirs",
+        "leader.replication.throttled.rate",
+        "log.retention.ms",
+    ];
+    fixture.write(&keys.map(|key| kavka_metadata::notes::config_record(&resource, key, Some("1"))));
+    fixture.run(|state, _, _| state.unregister_broker(2)).unwrap();
+    let left = fixture.state.image().configs.get(&resource).unwrap();
+    assert!(left.keys().eq(["log.retention.ms"]));
+}

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use crate::partitions::partition_change::Election;
 use crate::state::ControllerState;
 use kavka_concepts::ConfigResource;
-use kavka_concepts::maintenance::MAINTENANCE_BROKERS;
+use kavka_concepts::maintenance::{MAINTENANCE_BROKERS, brokers_in};
 use kavka_io::clock::MonotonicMs;
 use kavka_metadata::notes;
 use kavka_protocol::records::VersionedRecord;
@@ -41,11 +41,17 @@ pub(crate) struct MaintenanceRounds {
 
 impl MaintenanceRounds {
     /// The records of the next round, which are at most `limit`.
-    pub fn next(&mut self, state: &ControllerState, now_ms: MonotonicMs, limit: usize) -> Vec<VersionedRecord> {
+    pub fn next(
+        &mut self,
+        state: &ControllerState,
+        now_ms: MonotonicMs,
+        limit: usize,
+    ) -> Vec<VersionedRecord> {
         let in_maintenance = state.image().configs.in_maintenance();
         let interval_seconds = state.static_config().leader_imbalance_check_interval_seconds;
         let pause_ms = interval_seconds.min(REPEAT_PAUSE_SECONDS_MAX) * 1000;
-        if in_maintenance != self.in_maintenance || self.forgotten_ms.is_none_or(|it| now_ms - it >= pause_ms) {
+        if in_maintenance != self.in_maintenance || self.forgotten_ms.is_none_or(|it| now_ms - it >= pause_ms)
+        {
             *self = Self {
                 in_maintenance,
                 recent: BTreeSet::new(),
@@ -55,7 +61,10 @@ impl MaintenanceRounds {
         // A broker may be dead although it is not fenced yet, and then the present leader serves better.
         let is_wise = |record: &VersionedRecord| {
             handover_in(state, record).is_some_and(|handover @ (_, _, id, epoch)| {
-                let is_connected = state.heartbeats.as_ref().is_some_and(|it| it.is_connected((id, epoch)));
+                let is_connected = state
+                    .heartbeats
+                    .as_ref()
+                    .is_some_and(|it| it.is_connected((id, epoch)));
                 is_connected && !self.recent.contains(&handover)
             })
         };
@@ -89,14 +98,33 @@ impl ControllerState {
     pub(crate) fn checked_maintenance_list(&self, list: &str) -> Result<Option<String>, ApiError> {
         let mut ids = BTreeSet::new();
         for entry in list.split(',').map(str::trim).filter(|it| !it.is_empty()) {
-            let id = entry.parse().ok().filter(|id| self.image().cluster.broker(*id).is_some());
+            let id = entry
+                .parse()
+                .ok()
+                .filter(|id| self.image().cluster.broker(*id).is_some());
             ids.insert(id.ok_or_else(|| {
                 let entry = String::from_iter(entry.chars().take(40));
-                let message = format!("{MAINTENANCE_BROKERS} takes the ids of registered brokers, not {entry}.");
+                let message =
+                    format!("{MAINTENANCE_BROKERS} takes the ids of registered brokers, not {entry}.");
                 ApiError::new(ErrorCode::InvalidConfig, message)
             })?);
         }
         Ok(stored_form(&ids))
+    }
+
+    /// The notes are written with the list, because a maintenance may end before the next round.
+    pub(crate) fn note_maintenance(&self, list: &str) -> impl Iterator<Item = VersionedRecord> {
+        brokers_in(list)
+            .into_iter()
+            .filter_map(|id| self.change_of_note(id, true))
+    }
+
+    fn change_of_note(&self, id: i32, awaits: bool) -> Option<VersionedRecord> {
+        notes::change(
+            self.image(),
+            &format!("{AWAITS_LEADERSHIPS}{id}"),
+            awaits.then_some("true"),
+        )
     }
 
     fn awaiting_leaderships(&self) -> BTreeSet<i32> {
@@ -113,8 +141,17 @@ impl ControllerState {
         let mut in_maintenance = image.configs.in_maintenance();
         in_maintenance.retain(stays);
         let (mut records, list) = (Vec::new(), stored_form(&in_maintenance));
-        if image.configs.get(&resource).and_then(|it| it.get(MAINTENANCE_BROKERS)) != list.as_ref() {
-            records.push(notes::config_record(&resource, MAINTENANCE_BROKERS, list.as_deref()));
+        if image
+            .configs
+            .get(&resource)
+            .and_then(|it| it.get(MAINTENANCE_BROKERS))
+            != list.as_ref()
+        {
+            records.push(notes::config_record(
+                &resource,
+                MAINTENANCE_BROKERS,
+                list.as_deref(),
+            ));
         }
         let lacks_leaderships = |id: &i32| {
             let mut lacking = self.partitions_where(|it| it.replicas.first() == Some(id) && it.leader != *id);
@@ -122,8 +159,7 @@ impl ControllerState {
         };
         for id in in_maintenance.union(&self.awaiting_leaderships()) {
             let awaits = in_maintenance.contains(id) || stays(id) && lacks_leaderships(id);
-            let key = format!("{AWAITS_LEADERSHIPS}{id}");
-            records.extend(notes::change(image, &key, awaits.then_some("true")));
+            records.extend(self.change_of_note(*id, awaits));
         }
         records
     }

@@ -24,7 +24,11 @@ fn in_maintenance(list: &str) -> Fixture {
 }
 
 fn stored(fixture: &Fixture) -> Option<String> {
-    let configs = fixture.state.image().configs.get(&ConfigResource::broker_default())?;
+    let configs = fixture
+        .state
+        .image()
+        .configs
+        .get(&ConfigResource::broker_default())?;
     configs.get(MAINTENANCE_BROKERS).cloned()
 }
 
@@ -62,7 +66,11 @@ fn broker_in_maintenance_leads_only_while_no_other_can() {
     assert_eq!(leader_after_round(&mut fixture), 2);
     fixture.fence(2);
     fixture.unfence(2);
-    assert_eq!(leader_after_round(&mut fixture), 2, "it is an eligible leader replica");
+    assert_eq!(
+        leader_after_round(&mut fixture),
+        2,
+        "it is an eligible leader replica"
+    );
     fixture.unfence(3);
     assert_eq!(fixture.set_isr(&[2, 3]), 0);
     assert_eq!(leader_after_round(&mut fixture), 3);
@@ -139,7 +147,11 @@ fn list_holds_only_registered_brokers_in_one_spelling() {
     assert_eq!(stored(&fixture).unwrap(), "3");
     assert_eq!(fixture.state.awaiting_leaderships(), [3].into());
     let resource = ConfigResource::broker_default();
-    fixture.write(&[notes::config_record(&resource, MAINTENANCE_BROKERS, Some("x, 4,1"))]);
+    fixture.write(&[notes::config_record(
+        &resource,
+        MAINTENANCE_BROKERS,
+        Some("x, 4,1"),
+    )]);
     leader_after_round(&mut fixture);
     assert_eq!(stored(&fixture).unwrap(), "4");
 }

@@ -5,6 +5,7 @@
 //! heartbeats                the sessions of brokers, and their controlled shutdowns
 //! liveness, early_fencing   the evidence that a broker is dead, and when that ends its session
 //! directories               which log directory holds each replica
+//! maintenance               takes the leaderships from a broker for a time
 //! registration              the task by which a standby registers with the active controller
 //! ```
 //!
@@ -20,4 +21,5 @@ pub mod directories;
 pub(super) mod early_fencing;
 pub mod heartbeats;
 pub(super) mod liveness;
+pub(super) mod maintenance;
 pub(super) mod registration;

@@ -81,7 +81,7 @@ impl ControllerState {
                 partition.has_preferred_leader(),
                 ErrorCode::PreferredLeaderNotAvailable,
             ),
-            Election::Online | Election::Unclean => {
+            Election::Handover | Election::Online | Election::Unclean => {
                 (partition.has_leader(), ErrorCode::EligibleLeadersNotAvailable)
             }
         };
@@ -89,7 +89,18 @@ impl ControllerState {
             return Err(with_default_message(ErrorCode::ElectionNotNeeded));
         }
         self.elect((topic, index, partition), election)
-            .ok_or_else(|| with_default_message(unavailable))
+            .ok_or_else(|| match partition.replicas.first() {
+                Some(id)
+                    if election == Election::Preferred
+                        && self.image().configs.in_maintenance().contains(id) =>
+                {
+                    ApiError::new(
+                        unavailable,
+                        format!("The preferred leader, broker {id}, is in maintenance."),
+                    )
+                }
+                _ => with_default_message(unavailable),
+            })
     }
 }
 

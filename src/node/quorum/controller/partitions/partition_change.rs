@@ -30,6 +30,8 @@ use kavka_protocol::records::metadata::PartitionChangeRecord;
 pub(crate) enum Election {
     /// Like `Online`, but the first replica is chosen even if another one leads.
     Preferred,
+    /// Like `Online`, but a leader in maintenance gives way to a replica that is not.
+    Handover,
     /// Only a replica with all committed records may lead.
     Online,
     /// Any live replica may lead if no better one is available.
@@ -66,6 +68,8 @@ pub(crate) struct PartitionChangeContext<'a> {
     pub default_directory: &'a dyn Fn(i32) -> Uuid,
     /// False for Apache Kafka and older versions of kavka, whose reassignments end without the leader's word.
     pub confirms_removals: &'a dyn Fn(i32) -> bool,
+    /// These brokers are elected cleanly only if no other can be.
+    pub in_maintenance: BTreeSet<i32>,
     pub metadata_version: MetadataVersion,
     pub min_isr: usize,
     pub elr_enabled: bool,
@@ -315,18 +319,24 @@ impl<'a> PartitionChangeBuilder<'a> {
 
     /// Tries the preferred replica if it is asked for, then the present leader, then the other replicas.
     fn clean_leader(&self) -> Option<i32> {
+        let in_maintenance = &self.context.in_maintenance;
         if self.election == Election::Preferred
             && let Some(&preferred) = self.target_replicas.first()
             && self.is_valid_new_leader(preferred)
+            && !in_maintenance.contains(&preferred)
         {
             return Some(preferred);
         }
         let candidates = [self.partition.leader]
             .into_iter()
             .chain(self.target_replicas.iter().copied());
-        let mut candidates = candidates.filter(|id| self.is_valid_new_leader(*id));
-        let successor = candidates.clone().find(|id| self.successors.contains(id));
-        successor.or_else(|| candidates.next())
+        let is_avoided = |id: &i32| {
+            in_maintenance.contains(id)
+                && (*id != self.partition.leader || self.election == Election::Handover)
+        };
+        candidates
+            .filter(|id| self.is_valid_new_leader(*id))
+            .min_by_key(|id| (!self.successors.contains(id), is_avoided(id)))
     }
 
     /// A leader that is not known to have all committed records. The winner of a comparison and the last

@@ -584,6 +584,62 @@ fn idle_leader_writes_no_op_records() {
     });
 }
 
+#[derive(Default)]
+struct SetClock(Mutex<i64>);
+
+impl kavka_io::clock::Clock for SetClock {
+    fn now_ms(&self) -> i64 {
+        *self.0.lock().unwrap()
+    }
+
+    fn monotonic_ms(&self) -> MonotonicMs {
+        MonotonicMs::at(self.now_ms())
+    }
+}
+
+#[test]
+fn one_check_of_the_imbalance_elects_any_number_of_preferred_leaders() {
+    use super::super::worker::{ControllerEvent, ControllerWorker};
+    let mut fixture = Fixture::with_brokers(2);
+    fixture.create_topic("t", 5000, 2);
+    fixture.fence(1);
+    fixture.unfence(1);
+    let mut request = fixture.isr_request("t", 0, &[1, 2]);
+    request.topics[0].partitions = Vec::from_iter((0..5000).map(|index| {
+        let mut single = fixture.isr_request("t", index, &[1, 2]);
+        single.topics[0].partitions.remove(0)
+    }));
+    assert_eq!(fixture.alter_partition(&request), 0);
+    let settings = [
+        ("leader.imbalance.check.interval.seconds", "30"),
+        ("broker.session.timeout.ms", "600000"),
+    ];
+    let config = ControllerServiceConfig {
+        config: Arc::new(KafkaConfig::development_with(&settings).unwrap()),
+        cluster_id: CLUSTER_ID.to_owned(),
+        bootstrap_records: kavka_metadata::image_records::image_to_records(fixture.state.image()).collect(),
+        own_broker_incarnation: None,
+        own_registration: None,
+        on_fatal: Box::new(|reason| panic!("{reason}")),
+    };
+    let (raft, clock) = (MemoryRaft::eager(), Arc::new(SetClock::default()));
+    let mut worker = ControllerWorker::new(config, Arc::new(raft.clone()), clock.clone(), 1);
+    raft.state.lock().unwrap().leader_epoch = Some(1);
+    worker.turn(ControllerEvent::LeaderChange(LeaderAndEpoch {
+        leader_id: Some(NODE),
+        epoch: 1,
+    }));
+    let mut led_after = |ms: i64| {
+        for _ in 0..ms / 10 {
+            *clock.0.lock().unwrap() += 10;
+            worker.turn(ControllerEvent::Tick);
+        }
+        let partitions = worker.state().image().topics.partitions();
+        partitions.filter(|(_, _, it)| it.leader == 1).count()
+    };
+    assert_eq!((led_after(29_000), led_after(2_000)), (0, 2500));
+}
+
 #[test]
 fn silent_broker_is_fenced() {
     let runtime = runtime();

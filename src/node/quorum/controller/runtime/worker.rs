@@ -17,6 +17,7 @@ use std::sync::Arc;
 use super::metrics::ControllerCounters;
 use super::service::{ControllerLog, ControllerServiceConfig};
 use crate::nodes::heartbeats::BrokerIdAndEpoch;
+use crate::nodes::maintenance::MaintenanceRounds;
 use crate::partitions::waiting_partitions::WaitWarnings;
 use crate::state::{
     ControllerEffect, ControllerResult, ControllerState, ControllerStateConfig, Inputs, MAX_RECORDS_PER_BATCH,
@@ -33,6 +34,7 @@ use kavka_telemetry::{error, info, warn};
 /// Periodic elections come in rounds of this size, so that brokers are not flooded with leader changes.
 const ELECTIONS_PER_ROUND_MAX: usize = 1000;
 const ELECTION_ROUND_PAUSE_MS: i64 = 10;
+const MAINTENANCE_INTERVAL_MS: i64 = 500;
 const WAIT_CHECK_INTERVAL_MS: i64 = 5_000;
 /// The interval of a periodic task that is switched off.
 const NEVER_MS: i64 = i64::MAX;
@@ -118,6 +120,8 @@ enum PeriodicTask {
     FenceExpiredBrokers,
     UncleanElections,
     PreferredElections,
+    /// Takes leaderships from the brokers in maintenance, and gives them back afterwards.
+    Maintenance,
     RemoveExpiredTokens,
     /// Sets the `min.insync.replicas` of the topics that were created with too few replicas in sync for it.
     SetDueMinimums,
@@ -147,6 +151,7 @@ pub(crate) struct ControllerWorker {
     timers: Vec<(MonotonicMs, PeriodicTask)>,
     pub(super) counters: ControllerCounters,
     wait_warnings: WaitWarnings,
+    maintenance: MaintenanceRounds,
     has_failed: bool,
 }
 
@@ -173,6 +178,7 @@ impl ControllerWorker {
             timers: Vec::new(),
             counters: ControllerCounters::default(),
             wait_warnings: WaitWarnings::default(),
+            maintenance: MaintenanceRounds::default(),
             has_failed: false,
         }
     }
@@ -358,8 +364,8 @@ impl ControllerWorker {
 
     fn activate(&mut self, epoch: i32) {
         use PeriodicTask::{
-            FenceExpiredBrokers, PreferredElections, RemoveExpiredTokens, SetDueMinimums, UncleanElections,
-            WarnOfWaits, WriteNoOp,
+            FenceExpiredBrokers, Maintenance, PreferredElections, RemoveExpiredTokens, SetDueMinimums,
+            UncleanElections, WarnOfWaits, WriteNoOp,
         };
         info!(epoch, "controller: this node is the active controller");
         let now_ms = self.clock.monotonic_ms();
@@ -377,6 +383,7 @@ impl ControllerWorker {
             RemoveExpiredTokens,
             WarnOfWaits,
             SetDueMinimums,
+            Maintenance,
         ]
         .map(|task| (now_ms.saturating_add(self.interval_ms(task)), task))
         .to_vec();
@@ -410,6 +417,7 @@ impl ControllerWorker {
         info!("controller: this node is not the active controller any more");
         self.state.deactivate();
         self.timers.clear();
+        self.maintenance = MaintenanceRounds::default();
         for (_, respond) in std::mem::take(&mut self.deferred) {
             respond(Err(self.not_controller()));
         }
@@ -543,6 +551,7 @@ impl ControllerWorker {
             PeriodicTask::PreferredElections => config
                 .leader_imbalance_check_interval_seconds
                 .saturating_mul(1000),
+            PeriodicTask::Maintenance => MAINTENANCE_INTERVAL_MS,
             PeriodicTask::RemoveExpiredTokens => config.delegation_token_expiry_check_interval_ms,
             PeriodicTask::WarnOfWaits | PeriodicTask::SetDueMinimums => WAIT_CHECK_INTERVAL_MS,
         }
@@ -587,6 +596,9 @@ impl ControllerWorker {
                 .preferred_elections()
                 .take(ELECTIONS_PER_ROUND_MAX)
                 .collect(),
+            PeriodicTask::Maintenance => self
+                .maintenance
+                .next(&self.state, now_ms, ELECTIONS_PER_ROUND_MAX),
             PeriodicTask::RemoveExpiredTokens => self
                 .state
                 .expired_token_removals(self.clock.expiry_ms())
@@ -603,9 +615,16 @@ impl ControllerWorker {
         // After a full round, more elections may be due. The other tasks have no rounds, but if their
         // number happens to be the same, the early next run does no harm.
         let is_full_round = records.len() == ELECTIONS_PER_ROUND_MAX;
-        match self.write(ControllerResult::of(records, ())) {
-            Ok(()) if is_full_round => ELECTION_ROUND_PAUSE_MS,
-            _ => interval_ms,
+        let handovers = matches!(task, PeriodicTask::Maintenance).then(|| records.clone());
+        if self.write(ControllerResult::of(records, ())).is_err() {
+            return interval_ms;
+        }
+        self.maintenance
+            .remember(&self.state, &handovers.unwrap_or_default());
+        if is_full_round {
+            ELECTION_ROUND_PAUSE_MS
+        } else {
+            interval_ms
         }
     }
 

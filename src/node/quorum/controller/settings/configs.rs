@@ -6,8 +6,12 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use bytes::Bytes;
+
 use super::protection::ProtectionCheck;
 use crate::state::{ControllerResult, ControllerState, check_batch_size};
+use kavka_concepts::maintenance::MAINTENANCE_BROKERS;
+use kavka_concepts::move_condition::{self, value_is};
 use kavka_concepts::self_healing::{JOURNAL, SELF_HEALING, revision_of};
 use kavka_concepts::{ConfigResource, ConfigResourceType, topic_name};
 use kavka_config::client_metrics_config::{ClientMetricsError, validate_client_metrics_config};
@@ -59,6 +63,8 @@ pub struct ConfigAlteration {
     pub name: String,
     pub operation: AlterOperation,
     pub value: Option<String>,
+    /// These may hold a condition.
+    pub tagged_fields: BTreeMap<i32, Bytes>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,7 +104,7 @@ impl ControllerState {
         alterations: &[ResourceAlteration],
         validate_only: bool,
     ) -> Result<ControllerResult<Vec<Result<(), ApiError>>>, ApiError> {
-        self.refuse_outdated_journal(alterations)?;
+        self.refuse_outdated(alterations)?;
         let mut records: Vec<VersionedRecord> = Vec::new();
         let mut answers = Vec::with_capacity(alterations.len());
         let is_forwarded = route == RequestRoute::Forwarded;
@@ -112,6 +118,12 @@ impl ControllerState {
                             && alteration.resource == ConfigResource::broker_default()
                         {
                             records.extend(self.note_choice(change.value.as_deref()));
+                        }
+                        if change.name == MAINTENANCE_BROKERS
+                            && alteration.resource == ConfigResource::broker_default()
+                        {
+                            records
+                                .extend(self.note_maintenance(change.value.as_deref().unwrap_or_default()));
                         }
                         records.push((config_record(&alteration.resource, change).into(), 0));
                     }
@@ -132,29 +144,36 @@ impl ControllerState {
         })
     }
 
-    fn healing_journal(&self) -> Option<&str> {
-        let stored = self.image().configs.get(&ConfigResource::broker_default())?;
-        stored.get(JOURNAL).map(String::as_str)
-    }
-
     pub(crate) fn healing_revision(&self) -> u64 {
-        revision_of(self.healing_journal())
+        let stored = self.image().configs.get(&ConfigResource::broker_default());
+        revision_of(stored.and_then(|it| it.get(JOURNAL)).map(String::as_str))
     }
 
-    /// Self-healing writes the next revision of its journal with each change of configs. So the whole request
-    /// fails if it was delayed, or if it comes from a broker that another has replaced as the healer.
-    fn refuse_outdated_journal(&self, alterations: &[ResourceAlteration]) -> Result<(), ApiError> {
-        for alteration in alterations {
-            if let ResourceChanges::Incremental(changes) = &alteration.changes
-                && alteration.resource == ConfigResource::broker_default()
-                && let Some(change) = changes.iter().find(|it| it.name == JOURNAL)
-                && change.operation != AlterOperation::Delete
-                // A broker forwards a request again if the response was lost.
-                && change.value.as_deref() != self.healing_journal()
-                && revision_of(change.value.as_deref()).checked_sub(1) != Some(self.healing_revision())
+    /// Self-healing writes the next revision of its journal with each change of configs, and names the values
+    /// that it has read. So the whole request fails if it was delayed, if it comes from a broker that another
+    /// has replaced as the healer, or if it would undo what a person has just set.
+    fn refuse_outdated(&self, alterations: &[ResourceAlteration]) -> Result<(), ApiError> {
+        for ResourceAlteration { resource, changes } in alterations {
+            let ResourceChanges::Incremental(changes) = changes else {
+                continue;
+            };
+            for ConfigAlteration {
+                name,
+                value,
+                tagged_fields,
+                ..
+            } in changes
             {
-                let message = format!("{JOURNAL} has changed since it was read.");
-                return Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message));
+                let present = self.image().configs.get(resource).and_then(|it| it.get(name));
+                let skips_revision = name == JOURNAL
+                    && value.as_deref().is_some_and(|it| !it.is_empty())
+                    && revision_of(value.as_deref()).checked_sub(1) != Some(self.healing_revision());
+                let holds = move_condition::holds(tagged_fields, || value_is(present.map(String::as_str)));
+                // A broker forwards a request again if the response was lost.
+                if (skips_revision || !holds) && present != value.as_ref() {
+                    let message = format!("{name} has changed since it was read.");
+                    return Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message));
+                }
             }
         }
         Ok(())
@@ -182,6 +201,11 @@ impl ControllerState {
             changes.retain(|change| change.name != MIN_INSYNC_REPLICAS || change.value.is_some());
         }
         self.check_changes(route, resource, &existing, &changes)?;
+        if *resource == ConfigResource::broker_default() {
+            for change in changes.iter_mut().filter(|it| it.name == MAINTENANCE_BROKERS) {
+                change.value = self.checked_maintenance_list(change.value.as_deref().unwrap_or_default())?;
+            }
+        }
         Ok(changes)
     }
 
@@ -220,7 +244,8 @@ impl ControllerState {
         if resource.resource_type != ConfigResourceType::Broker {
             return Ok(());
         }
-        if change.name.starts_with(SELF_HEALING) && !resource.name.is_empty() && change.value.is_some() {
+        let is_for_cluster = change.name.starts_with(SELF_HEALING) || change.name == MAINTENANCE_BROKERS;
+        if is_for_cluster && !resource.name.is_empty() && change.value.is_some() {
             return Err(only_for_cluster(&change.name));
         }
         if change.name == MIN_INSYNC_REPLICAS && self.image().features.is_elr_enabled() {

@@ -12,6 +12,7 @@ fn incremental(
     changes: &[(&str, AlterOperation, Option<&str>)],
 ) -> ResourceAlteration {
     let changes = changes.iter().map(|(name, operation, value)| ConfigAlteration {
+        tagged_fields: Default::default(),
         name: (*name).to_owned(),
         operation: *operation,
         value: value.map(str::to_owned),

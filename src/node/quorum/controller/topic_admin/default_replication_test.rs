@@ -50,6 +50,7 @@ fn alter(fixture: &mut Fixture, resource: ConfigResource, changes: ResourceChang
 
 fn set_minimum(fixture: &mut Fixture, resource: ConfigResource, value: &str) {
     let change = ConfigAlteration {
+        tagged_fields: Default::default(),
         name: MIN_INSYNC_REPLICAS.to_owned(),
         operation: AlterOperation::Set,
         value: Some(value.to_owned()),

@@ -337,13 +337,14 @@ impl ControllerState {
                 format!("Unable to replicate the partition {replication_factor} time(s): {message}"),
             )
         };
-        let placed = placement::place(
-            &brokers,
-            usize::try_from(count).unwrap_or(0),
-            replication_factor,
-            inputs.random,
-        )
-        .map_err(cannot)?;
+        let placed = self
+            .place(
+                brokers,
+                usize::try_from(count).unwrap_or(0),
+                replication_factor,
+                inputs.random,
+            )
+            .map_err(cannot)?;
         placed
             .into_iter()
             .map(|replicas| {
@@ -354,7 +355,25 @@ impl ControllerState {
             .collect()
     }
 
-    /// Every active replica starts in sync, and the first one leads. Returns `None` if none is active.
+    /// A broker in maintenance gets its share of the replicas, so that the load is even afterwards. But it
+    /// gets no sole replica if another can take that, because it would have to lead.
+    fn place(
+        &self,
+        mut brokers: Vec<UsableBroker>,
+        partitions: usize,
+        replication_factor: i16,
+        random: &mut dyn ControllerRandom,
+    ) -> Result<Vec<Vec<i32>>, String> {
+        let in_maintenance = self.image().configs.in_maintenance();
+        let is_in_service = |broker: &UsableBroker| !in_maintenance.contains(&broker.id);
+        if replication_factor == 1 && brokers.iter().any(|it| !it.fenced && is_in_service(it)) {
+            brokers.retain(is_in_service);
+        }
+        placement::place(&brokers, partitions, replication_factor, random)
+    }
+
+    /// Every active replica starts in sync, and the first one leads, if possible one that is not in
+    /// maintenance. Returns `None` if none is active.
     fn new_partition(&self, replicas: Vec<i32>) -> Option<PartitionRegistration> {
         let cluster = &self.image().cluster;
         let isr: Vec<i32> = replicas
@@ -362,7 +381,8 @@ impl ControllerState {
             .copied()
             .filter(|id| cluster.is_active(*id))
             .collect();
-        let leader = *isr.first()?;
+        let in_maintenance = self.image().configs.in_maintenance();
+        let leader = *isr.iter().min_by_key(|id| in_maintenance.contains(*id))?;
         Some(PartitionRegistration {
             directories: replicas.iter().map(|id| self.default_directory(*id)).collect(),
             replicas,
@@ -648,7 +668,7 @@ impl ControllerState {
         replication_factor: i16,
     ) -> Result<Vec<PartitionRegistration>, ApiError> {
         let cannot = |message: String| ApiError::new(ErrorCode::InvalidReplicationFactor, message);
-        let placed = placement::place(&self.usable_brokers(), additional, replication_factor, random);
+        let placed = self.place(self.usable_brokers(), additional, replication_factor, random);
         let all_fenced = || {
             cannot(format!(
                 "Unable to replicate the partition {replication_factor} time(s): All brokers are currently \

@@ -176,6 +176,7 @@ fn alteration(asked: &AlterConfigsResource, is_incremental: bool) -> Option<Reso
                     name: config.name.to_string(),
                     operation: AlterOperation::from_id(config.config_operation)?,
                     value: text(&config.value),
+                    tagged_fields: config.unknown_tagged_fields.clone(),
                 })
             });
             ResourceChanges::Incremental(changes.collect::<Option<_>>()?)

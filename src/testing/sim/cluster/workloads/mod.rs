@@ -13,6 +13,7 @@ pub mod group_members;
 mod group_protocols;
 mod growing_topic;
 pub mod log_dirs;
+mod maintenance;
 pub mod offsets;
 pub mod operator;
 pub mod producers;
@@ -59,13 +60,14 @@ pub fn choose(setup: &Setup) -> Vec<Box<dyn Workload>> {
 }
 
 /// Each run with this choice has changing settings, a topic that is deleted while it is in use, one that is
-/// protected, and one that grows under a group.
+/// protected, one that grows under a group, and brokers in maintenance.
 pub fn choose_with_administrator(_: &Setup) -> Vec<Box<dyn Workload>> {
     vec![
         Box::new(changing_topic::ChangingTopic),
         Box::new(recreated_topic::RecreatedTopic),
         Box::new(protected_topic::ProtectedTopic),
         Box::new(growing_topic::GrowingTopic),
+        Box::new(maintenance::Maintenance),
     ]
 }
 
@@ -155,12 +157,18 @@ impl Activities {
         });
     }
 
-    /// Demands one more success of each client.
+    /// Tells these clients to end before the others.
+    pub fn dismiss(&self, names: &[&str]) {
+        let named = self.0.iter().filter(|activity| names.contains(&activity.name));
+        named.for_each(|activity| activity.must_end.set(true));
+    }
+
+    /// Demands one more success of each client that goes on.
     pub fn await_successes(&self, world: &mut World) {
         let before = Vec::from_iter(self.0.iter().map(|activity| activity.successes.get()));
         for (activity, before) in self.0.iter().zip(before) {
             world.run_until(&format!("{} succeeds", activity.name), |_| {
-                activity.successes.get() > before
+                activity.successes.get() > before || !activity.goes_on()
             });
         }
     }
