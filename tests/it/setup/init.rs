@@ -376,7 +376,7 @@ fn removed_node_is_forgotten_but_keeps_its_id_and_its_data() {
     desk.refuses("--remove 4", "has been removed");
     desk.refuses("--replace 4", "has been removed");
     desk.refuses("--remove 9", "no node 9");
-    desk.refuses("--remove 2 --renew", "--renew");
+    desk.refuses("--remove 2 --renew", "be used with");
     desk.refuses("--remove 1", "second quorum");
     desk.refuses("--remove 2", "second quorum");
 
