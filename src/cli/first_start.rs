@@ -21,6 +21,8 @@ use kavka_telemetry::info;
 pub(super) enum Launch {
     WithFile,
     WithoutFile,
+    /// By the image for Strimzi, with the file that its operator has written.
+    Strimzi,
     /// By `docker-run`, which knows the cluster id and so can format any node of a cluster.
     Image(FormatOptions),
 }

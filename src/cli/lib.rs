@@ -34,6 +34,7 @@ mod node_scripts;
 mod running_nodes;
 mod schema_registry;
 mod scram;
+mod self_healing;
 mod setup;
 mod start;
 mod storage;

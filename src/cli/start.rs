@@ -15,7 +15,7 @@ use kavka_io::disk::{Disk, SystemDisk};
 use kavka_security::pattern_warnings;
 
 use super::first_start::{self, Launch};
-use super::{CliError, basic_command, help, node_config};
+use super::{CliError, basic_command, help, node_config, self_healing};
 use kavka_client::Connector;
 use kavka_console::NodeConsole;
 use kavka_io::http;
@@ -28,7 +28,7 @@ use kavka_shell::flags::value;
 use kavka_telemetry::complaints::Cause;
 use kavka_telemetry::{info, logging, warn};
 
-const REGISTRY_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const OWN_CLIENT_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, PartialEq, Eq, Default)]
 pub(super) struct StartArguments {
@@ -82,23 +82,28 @@ pub(super) fn run_node(
     if matches!(launch, Launch::Image(_)) {
         let_group_write();
     }
+    // Strimzi rolls and rebalances the cluster itself, and does not expect replicas to move meanwhile.
+    let may_heal = config.is_broker() && !matches!(launch, Launch::Strimzi);
     // This formats the log directories of a new node, if that is allowed.
     first_start::prepare_log_dirs(&disk, &config, launch)?;
     // Measuring requests costs time, and only the console's graphs need it.
     let measures_requests = console.is_some();
-    // The console and the schema registry run beside the node. Each gives a callback that gets a view of the
-    // node once that serves.
+    // The console, the schema registry and the healer run beside the node. Each gives a callback that gets a
+    // view of the node once that serves.
     let mut observers = Vec::new();
     if let Some(console) = console {
         let own_registry = registry.as_ref().map(NodeRegistry::for_console);
         observers.push(console.start(own_registry)?);
     }
+    // The registry and the healer replace the empty client id with their own.
+    let listener = &config.inter_broker_listener_name;
+    let connector = || own_connector(&config, listener, Connector::new("", OWN_CLIENT_CONNECT_TIMEOUT));
+    if may_heal {
+        observers.push(self_healing::start(connector()?, listener.clone())?);
+    }
     if let Some(registry) = registry {
-        // The registry replaces the empty client id with its own.
-        let connector = Connector::new("", REGISTRY_CONNECT_TIMEOUT);
-        let connector = own_connector(&config, &config.inter_broker_listener_name, connector)?;
         observers.push(registry.start(
-            connector,
+            connector()?,
             http::program_connections_max(descriptors::raise_soft_limit()),
         )?);
     }

@@ -108,7 +108,7 @@ fn run(flags: &Flags) -> Result<(), CliError> {
     };
     let _servers = ports.serve(config.is_broker(), &progress, runtime.handle())?;
     volumes::prepare(&folder, &config)?;
-    start::run_node(config, Some(read), Launch::WithFile, progress)
+    start::run_node(config, Some(read), Launch::Strimzi, progress)
 }
 
 /// The fields of the user's `Kafka` resource that ask something of a JVM. The operator passes each on as a

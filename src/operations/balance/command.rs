@@ -12,21 +12,17 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::executor::journal::{Journal, Owner};
-use super::executor::{Executor, Pace, Site, Tally};
-use super::layout::{Drain, Layout};
+use super::executor::{AttendedSite, Executor, Pace, Tally};
+use super::layout::Layout;
 use super::planner::{self, Goal, Plan, Wishes};
 use super::real_site::RealSite;
 use super::state_file::StateFile;
-use super::{cordon, emptiness, flags, report, survey};
+use super::{advice, cordon, emptiness, flags, report, survey};
 use kavka_cluster_client::Cluster;
 use kavka_shell::units::{counted, listed};
 use kavka_shell::{Call, ToolError, ToolResult, fail, say};
 
-/// This comes after the stop, because a controller with auto-join would join again while it runs.
-const VOTER_ADVICE: &str = "If it is also a voter, take it out of the quorum with `kavka metadata-quorum \
-                            remove-controller`";
-const DISK_ADVICE: &str = "Its space is free after file.delete.delay.ms, a minute by default. To remove the disk, \
-                           stop the broker, take the disk out of log.dirs, and start the broker again";
+pub(super) const INTERRUPTED: &str = "Interrupted. Run the same command again to resume.";
 /// A cluster may change faster than it can be balanced.
 const BALANCE_PLANS_MAX: usize = 3;
 /// A drain gives up after this many plans in a row of which nothing could be started.
@@ -37,17 +33,10 @@ const DOUBT_TIMEOUT: Duration = Duration::from_secs(10);
 const DOUBT_PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) async fn run(call: &Call) -> ToolResult {
-    let (wishes, pace) = flags::read(&call.flags)?;
     let cluster = call.cluster()?;
+    let mut run = Run::new(call, &cluster)?;
     // A preview can do without a state file, so the error in `file` is raised only for the other runs.
     let file = StateFile::of(&cluster.registrations().await?.cluster_id);
-    let mut run = Run {
-        call,
-        cluster: &cluster,
-        wishes,
-        pace,
-        document: json!({}),
-    };
     let result = match call.flags.has("execute") || call.flags.has("cancel") {
         true => run.act(&file?).await,
         false => run.preview(file.ok()).await,
@@ -58,17 +47,35 @@ pub(super) async fn run(call: &Call) -> ToolResult {
     result
 }
 
-struct Run<'a> {
+pub(super) struct Run<'a> {
     call: &'a Call,
-    cluster: &'a Cluster,
+    pub(super) cluster: &'a Cluster,
     /// What the flags ask for. Its `drain` names the brokers or directories to empty, and none for a balance.
-    wishes: Wishes,
+    pub(super) wishes: Wishes,
     pace: Pace,
     /// What `--output json` prints in the end. While it is the empty object, nothing is printed.
-    document: Value,
+    pub(super) document: Value,
 }
 
-impl Run<'_> {
+/// What an uninterrupted `--execute` or `--cancel` ends with.
+pub(super) struct Ending {
+    /// The last layout, and the plan made from it. `--cancel` has none.
+    pub(super) last: Option<(Layout, Plan)>,
+    has_refusals: bool,
+}
+
+impl<'a> Run<'a> {
+    pub(super) fn new(call: &'a Call, cluster: &'a Cluster) -> ToolResult<Self> {
+        let (wishes, pace) = flags::read(&call.flags)?;
+        Ok(Self {
+            call,
+            cluster,
+            wishes,
+            pace,
+            document: json!({}),
+        })
+    }
+
     async fn preview(&mut self, file: Option<StateFile>) -> ToolResult {
         let (layout, plan) = self.first_plan().await?;
         if file.is_some_and(|file| file.read().is_ok_and(|journal| !journal.throttles.is_empty())) {
@@ -88,7 +95,7 @@ impl Run<'_> {
 
     /// Looks at the cluster, and spells the drained directories as their broker does.
     async fn first_look(&mut self) -> ToolResult<Layout> {
-        let layout = survey::look(self.cluster).await?;
+        let layout = survey::look_to_plan(self.cluster).await?;
         let drain = &mut self.wishes.drain;
         // A drain of directories has exactly one broker.
         if !drain.paths.is_empty()
@@ -113,30 +120,47 @@ impl Run<'_> {
     async fn first_plan(&mut self) -> ToolResult<(Layout, Plan)> {
         let layout = self.first_look().await?;
         survey::refuse_unknown_brokers(self.cluster, &layout, &self.wishes.drain).await?;
-        let (plan, drain) = (planner::plan(&layout, &self.wishes), &self.wishes.drain);
+        let plan = planner::plan(&layout, &self.wishes);
         if let Some(refusal) = &plan.refusal {
-            fail!("{refusal}. Add a broker first, or lower the replication factor.");
+            fail!("{}", advice::too_few_brokers(refusal));
         }
-        match self.call.out.is_json() {
-            true => self.document = report::json(&layout, drain, &plan),
-            false => self.call.out.print(&report::text(&layout, drain, &plan)),
-        }
-        if let Some(path) = self.call.flags.text("plan-file")? {
+        self.show(&layout, &plan);
+        if let Some(path) = self.call.flags.text_if_declared("plan-file")? {
             let written = std::fs::write(path, format!("{}\n", report::reassignment_json(&plan)));
             written.map_err(|error| ToolError::Failed(format!("Cannot write {path}: {error}")))?;
         }
         Ok((layout, plan))
     }
 
-    /// Carries out `--execute` or `--cancel`, and removes our throttles however that has ended.
+    pub(super) fn show(&mut self, layout: &Layout, plan: &Plan) {
+        let drain = &self.wishes.drain;
+        match self.call.out.is_json() {
+            true => self.document = report::json(layout, drain, plan),
+            false => self.call.out.print(&report::text(layout, drain, plan)),
+        }
+    }
+
     async fn act(&mut self, file: &StateFile) -> ToolResult {
         let _lock = file.lock()?;
         let site = RealSite::new(self.call, self.cluster, file)?;
-        let mut executor = Executor::new(&site, file.read()?);
-        // `--execute` ends with its last layout and plan, which are judged below. `--cancel` has none.
-        let outcome = match self.call.flags.has("cancel") {
+        let ending = self.carry_out(&site, file).await?;
+        if let Some((layout, plan)) = &ending.last {
+            self.conclude(layout, plan)?;
+            advice::tell_what_comes_next(self.call, self.cluster, &self.wishes.drain, layout).await?;
+        }
+        match ending.has_refusals {
+            true => Err(ToolError::Exit(1)),
+            false => Ok(()),
+        }
+    }
+
+    /// Carries out `--execute` or `--cancel`, and removes our throttles however that has ended. The caller
+    /// holds the file's lock.
+    pub(super) async fn carry_out(&mut self, site: &RealSite<'_>, file: &StateFile) -> ToolResult<Ending> {
+        let mut executor = Executor::new(site, file.read()?);
+        let outcome = match self.call.flags.has_if_declared("cancel") {
             true => self.cancel(&mut executor).await.map(|()| None),
-            false => self.execute(&site, &mut executor).await.map(Some),
+            false => self.execute(site, &mut executor).await.map(Some),
         };
         site.clear_line();
         match executor.restore().await {
@@ -153,18 +177,11 @@ impl Run<'_> {
         }
         let is_interrupted = site.stop().is_some();
         self.tell_tally(&executor.tally, is_interrupted);
-        if let Some((layout, plan)) = outcome? {
-            if is_interrupted {
-                fail!("Interrupted. Run the same command again to resume.");
-            }
-            self.conclude(&layout, &plan)?;
-            self.tell_what_comes_next(&layout).await?;
+        let (last, has_refusals) = (outcome?, !executor.tally.refusals.is_empty());
+        if last.is_some() && is_interrupted {
+            fail!("{INTERRUPTED}");
         }
-        if executor.tally.refusals.is_empty() {
-            Ok(())
-        } else {
-            Err(ToolError::Exit(1))
-        }
+        Ok(Ending { last, has_refusals })
     }
 
     async fn cancel(&mut self, executor: &mut Executor<'_, RealSite<'_>>) -> ToolResult {
@@ -295,7 +312,7 @@ impl Run<'_> {
                 say!(
                     self.call,
                     "{} is cordoned and stays so. `{undo}` undoes that.",
-                    drained(drain, broker)
+                    advice::drained(drain, broker)
                 );
             } else {
                 say!(
@@ -316,7 +333,7 @@ impl Run<'_> {
     ) -> ToolResult<Layout> {
         let (drain, deadline) = (&self.wishes.drain, site.elapsed() + DOUBT_TIMEOUT);
         loop {
-            let layout = site.look().await?;
+            let layout = survey::look_to_plan(self.cluster).await?;
             if uncordoned.iter().any(|id| layout.is_live(*id)) {
                 self.cordon(executor, &layout, uncordoned).await?;
                 continue;
@@ -335,7 +352,7 @@ impl Run<'_> {
         if !left.started.is_empty() {
             let moves = counted(left.started.len(), "move");
             out.note(&format!(
-                "The cluster continues with {moves}, unthrottled. --execute resumes, --cancel reverts."
+                "The cluster continues with {moves}, unthrottled. --execute resumes, `kavka balance --cancel` reverts."
             ));
         }
         let mut owners: Vec<&Owner> = left.throttles.keys().map(|(owner, _)| owner).collect();
@@ -361,7 +378,7 @@ impl Run<'_> {
                 counted(tally.elected, "preferred leader")
             );
         }
-        if self.document != json!({}) || self.call.flags.has("cancel") {
+        if self.document != json!({}) || self.call.flags.has_if_declared("cancel") {
             self.document["result"] = json!({
                 "started": tally.started,
                 "awaited": tally.awaited,
@@ -374,7 +391,7 @@ impl Run<'_> {
     }
 
     /// Adds the unmet goals to the JSON document, and fails if the last look shows work that is left.
-    fn conclude(&mut self, layout: &Layout, plan: &Plan) -> ToolResult {
+    pub(super) fn conclude(&mut self, layout: &Layout, plan: &Plan) -> ToolResult {
         self.document["unmet"] = report::unmet_json(plan);
         let drain = &self.wishes.drain;
         let left = emptiness::left(layout, drain);
@@ -405,58 +422,9 @@ impl Run<'_> {
         }
         Ok(())
     }
-
-    /// Says how to remove what was drained.
-    async fn tell_what_comes_next(&self, layout: &Layout) -> ToolResult {
-        let drain = &self.wishes.drain;
-        let connection =
-            String::from_iter(self.call.connection_flags().iter().map(|flag| format!(" {flag}")));
-        let with_disks = drain.brokers.iter().filter(|_| !drain.paths.is_empty());
-        let advice = join_all(with_disks.map(|id| self.disk_advice(*id, &connection))).await;
-        let mut advice = advice.into_iter();
-        for &id in &drain.brokers {
-            let unregister = format!("remove it with `kavka cluster unregister --id {id}{connection}`");
-            let next = if let Some(advice) = advice.next() {
-                advice?
-            } else if layout.is_live(id) {
-                format!(
-                    "Stop it with SIGTERM, once `kavka restart-check --node {id}{connection}` allows that. \
-                     {VOTER_ADVICE}. Then {unregister}"
-                )
-            } else {
-                format!("It is not running. {VOTER_ADVICE}. If it is still registered, {unregister}")
-            };
-            // Only a running broker with its disks online can show that it has no replicas of hidden topics.
-            let state = match emptiness::is_confirmed(layout, drain, id) {
-                true => "is empty",
-                false => "has no replica left of the topics you may describe",
-            };
-            say!(self.call, "{} {state}. {next}.", drained(drain, id));
-        }
-        Ok(())
-    }
-
-    /// Says how to remove the broker's drained disks. `connection` has the flags that reach this cluster.
-    async fn disk_advice(&self, broker: i32, connection: &str) -> ToolResult<String> {
-        let Some(command) = cordon::command_to_drop(self.cluster, broker, &self.wishes.drain).await? else {
-            return Ok(DISK_ADVICE.to_owned());
-        };
-        // Dropping the cordon before the restart would let new replicas land on the disk.
-        Ok(format!(
-            "{DISK_ADVICE}. Then run `{command}{connection}`, because a cordon of a missing disk \
-             blocks all changes of the broker's configs"
-        ))
-    }
 }
 
 /// The changes that this run has started, and the moves that it found running and waited for.
 fn changed_count(tally: &Tally) -> usize {
     tally.started + tally.awaited
-}
-
-fn drained(drain: &Drain, broker: i32) -> String {
-    match drain.paths.is_empty() {
-        true => format!("Broker {broker}"),
-        false => format!("{} of broker {broker}", listed(&drain.paths)),
-    }
 }

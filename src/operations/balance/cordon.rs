@@ -18,7 +18,7 @@ use kavka_shell::quoting::flag;
 use kavka_shell::units::listed;
 use kavka_shell::{Call, ToolResult, fail, say};
 
-const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
+pub(super) const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 const ALL: &str = "*";
 const HEARTBEAT_INTERVAL_DEFAULT_MS: u64 = 2000;
 /// Allows for the time that a heartbeat takes to reach the controller.

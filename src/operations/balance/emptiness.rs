@@ -70,6 +70,7 @@ mod tests {
         let drain = Drain {
             brokers: [1].into(),
             paths: paths.iter().map(ToString::to_string).collect(),
+            ..Drain::default()
         };
         edit(&mut layout);
         assert_eq!(left(&layout, &drain), 0);

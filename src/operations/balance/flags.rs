@@ -1,4 +1,4 @@
-//! The flags of `kavka balance` and `kavka drain`.
+//! The flags of `kavka balance`, `kavka drain` and `kavka retire`.
 
 use clap::Command;
 
@@ -6,11 +6,11 @@ use super::command::run;
 use super::executor::Pace;
 use super::layout::Drain;
 use super::planner::Wishes;
+use super::retire;
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::{file, switch, value};
 use kavka_shell::{Flags, Syntax, Tool, ToolError, ToolResult, misuse, units};
 
-const MOVES_PER_BROKER: usize = 4;
 pub const MIN_DIFFERENCE_BYTES: u64 = 1 << 30;
 
 pub(super) const BALANCE: Tool = Tool {
@@ -48,27 +48,56 @@ pub(super) const DRAIN: Tool = Tool {
     main: |call| Box::pin(run(call)),
 };
 
+pub(super) const RETIRE: Tool = Tool {
+    name: "retire",
+    classes: &[],
+    summary: "drains a node, takes it out of the quorum, waits for its stop and unregisters it",
+    syntax: Syntax::Plain,
+    old_spellings: &[],
+    has_json: true,
+    flags: |command| {
+        execution_flags(command.args([
+            value("node", "ID", "The broker or controller that leaves for good.").required(true),
+            switch(
+                "accept-loss",
+                "Gives up the records of which the node may have the last copy.",
+            ),
+            switch(
+                "accept-weaker-quorum",
+                "Accepts a quorum that survives fewer failures than now.",
+            ),
+        ]))
+    },
+    main: |call| Box::pin(retire::course::run(call)),
+};
+
 fn shared_flags(command: Command) -> Command {
+    execution_flags(command.args([
+        switch(
+            "cancel",
+            "Reverts the moves that an interrupted run has left running, and lifts a drain's cordon.",
+        ),
+        file("plan-file", "Writes the plan as JSON for reassign-partitions."),
+    ]))
+}
+
+fn execution_flags(command: Command) -> Command {
     let flags = [
         switch(
             "execute",
             "Carries out the plan, or resumes it. Without this, the plan is only printed.",
         ),
-        switch(
-            "cancel",
-            "Reverts the moves that an interrupted run has left running, and lifts a drain's cordon.",
-        ),
         value(
             "throttle",
             "BYTES",
-            "The most that a broker sends or receives for moves in a second, such as 50MB.",
+            "The most that a broker sends or receives for moves in a second, such as 50MB. \
+             Default: as much as does not slow down producers.",
         ),
         value(
             "moves-per-broker",
             "N",
             "How many moves a broker takes part in at a time. Default: 4.",
         ),
-        file("plan-file", "Writes the plan as JSON for reassign-partitions."),
     ];
     command.args(flags).args(broker_flags())
 }
@@ -88,6 +117,12 @@ fn amount(flags: &Flags, name: &str) -> ToolResult<Option<u64>> {
 /// `kavka balance` has no flag `--broker`, and gets an empty drain.
 fn read_drain(flags: &Flags) -> ToolResult<Drain> {
     let mut drain = Drain::default();
+    if let Some(id) = flags.text_if_declared("node")? {
+        match id.parse() {
+            Ok(id @ 0..) => drain.brokers.insert(id),
+            _ => misuse!("--node takes the id of a node, but not '{id}'."),
+        };
+    }
     if !flags.declares("broker") {
         return Ok(drain);
     }
@@ -105,11 +140,16 @@ fn read_drain(flags: &Flags) -> ToolResult<Drain> {
 }
 
 pub(super) fn read(flags: &Flags) -> ToolResult<(Wishes, Pace)> {
-    flags.exclude("cancel", &["execute", "throttle", "plan-file"])?;
+    if flags.declares("cancel") {
+        flags.exclude("cancel", &["execute", "throttle", "plan-file"])?;
+    }
     let (drain, mut min_difference) = (read_drain(flags)?, None);
     let pace = Pace {
-        moves_per_broker: flags.number("moves-per-broker")?.unwrap_or(MOVES_PER_BROKER),
+        moves_per_broker: flags
+            .number("moves-per-broker")?
+            .unwrap_or(Pace::DEFAULT.moves_per_broker),
         bytes_per_second: amount(flags, "throttle")?,
+        ..Pace::DEFAULT
     };
     if pace.moves_per_broker == 0 || pace.bytes_per_second == Some(0) {
         misuse!("Nothing would move with a --throttle or --moves-per-broker of 0.");

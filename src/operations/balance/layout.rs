@@ -1,6 +1,7 @@
 //! Where the replicas of a cluster are at one moment, and how large. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::TopicPartition;
@@ -19,6 +20,18 @@ pub struct Layout {
     pub brokers: Vec<Broker>,
     /// By name.
     pub(crate) partitions: Vec<PartitionLayout>,
+    pub(super) in_maintenance: Vec<i32>,
+    pub(super) topic_ids: BTreeMap<Arc<str>, u128>,
+    /// For each topic, how long each live broker would keep its records. It is empty if all brokers agree.
+    pub(super) retentions: BTreeMap<Arc<str>, BTreeMap<i32, Retention>>,
+}
+
+/// What a broker keeps of a topic. `u64::MAX` means no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Retention {
+    pub(super) ms: u64,
+    pub(super) bytes: u64,
+    pub(super) is_compacted: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,6 +54,8 @@ pub(super) struct Disk {
     pub(super) replica_bytes: u64,
     /// What else fills its file system.
     pub(super) other_bytes: u64,
+    /// True if no other log directory seems to be on its file system.
+    pub(super) is_alone: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,6 +89,8 @@ pub struct Drain {
     pub(super) brokers: BTreeSet<i32>,
     /// If there are any, only these directories of the brokers.
     pub(super) paths: BTreeSet<String>,
+    /// These brokers stay, but lose the replicas of their failed disks.
+    pub(super) failed: BTreeSet<i32>,
 }
 
 impl Layout {
@@ -91,7 +108,11 @@ impl Layout {
         }
         brokers.stable_sort_by_key(|broker| broker.id);
         partitions.stable_sort_by(|a, b| a.name.cmp(&b.name));
-        Self { brokers, partitions }
+        Self {
+            brokers,
+            partitions,
+            ..Self::default()
+        }
     }
 
     pub(super) fn broker(&self, id: i32) -> Option<&Broker> {
@@ -120,6 +141,21 @@ impl Layout {
         self.broker(replica.broker)?.disks.get(replica.disk?)
     }
 
+    /// True if the broker would delete records of the partition that one of its replicas keeps.
+    pub(super) fn would_keep_less(&self, broker: i32, partition: &PartitionLayout) -> bool {
+        let Some(retentions) = self.retentions.get(&partition.name.topic) else {
+            return false;
+        };
+        let mut present = partition
+            .all_replicas()
+            .filter_map(|it| retentions.get(&it.broker));
+        retentions.get(&broker).is_none_or(|new| {
+            present.any(|old| {
+                new.ms < old.ms || new.bytes < old.bytes || (new.is_compacted && !old.is_compacted)
+            })
+        })
+    }
+
     /// A replica that has left a disk stays there for `file.delete.delay.ms`, and looks like other files
     /// meanwhile. So this caps each disk's `other_bytes` at its `earlier` value, or else a disk that was just
     /// relieved would seem full again.
@@ -145,7 +181,9 @@ impl Layout {
             let (Some(preferred), Some(leader)) = (partition.replicas.first(), partition.leader) else {
                 return false;
             };
-            let can_lead = partition.isr.contains(&preferred.broker) && !preferred.is_offline;
+            let can_lead = partition.isr.contains(&preferred.broker)
+                && !preferred.is_offline
+                && !self.in_maintenance.contains(&preferred.broker);
             leader != preferred.broker && can_lead && !drain.covers(self, preferred)
         };
         let due = self.partitions.iter().filter(is_due).filter(|it| !it.is_moving());
@@ -159,9 +197,9 @@ impl Disk {
         !self.is_offline && !self.is_cordoned
     }
 
-    /// True if other files take over half of the file system, as when brokers share one.
+    /// True if it shares its file system with other log directories, and other files take over half of that.
     pub(super) fn is_shared(&self) -> bool {
-        self.total_bytes.is_some_and(|total| self.other_bytes > total / 2)
+        !self.is_alone && self.total_bytes.is_some_and(|total| self.other_bytes > total / 2)
     }
 
     /// The bytes of replicas that fill the disk to `percent`. On a shared disk, the other files alone may
@@ -201,7 +239,7 @@ impl PartitionLayout {
 
 impl Drain {
     pub(super) fn is_active(&self) -> bool {
-        !self.brokers.is_empty()
+        !self.brokers.is_empty() || !self.failed.is_empty()
     }
 
     pub(super) fn covers_disk(&self, broker: i32, disk: &Disk) -> bool {
@@ -211,7 +249,7 @@ impl Drain {
     /// True if the replica lies on a broker or disk that is to be emptied.
     pub(super) fn covers(&self, layout: &Layout, replica: &Replica) -> bool {
         if !self.brokers.contains(&replica.broker) {
-            return false;
+            return replica.is_offline && self.failed.contains(&replica.broker);
         }
         if self.paths.is_empty() {
             return true;

@@ -5,20 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::executor::journal::{Configs, Journal, Key, Owner};
 use super::executor::progress::Progress;
-use super::executor::{Failures, Refusals, Site, Stop};
+use super::executor::{AttendedSite, Failures, Refusals, Reports, Retarget, Site, Stop};
 use super::layout::Layout;
 use super::state_file::StateFile;
-use super::survey;
-use kavka_cluster_client::admin::configs::{ConfigChange, ConfigEntry};
+use super::{requests, survey};
+use kavka_cluster_client::Cluster;
 use kavka_cluster_client::admin::reassignments::ElectionType;
-use kavka_cluster_client::{ByPartition, Cluster, ClusterError, ClusterResult};
-use kavka_concepts::{ConfigResource, TopicPartition};
+use kavka_concepts::TopicPartition;
 use kavka_io::signals::{StopSignal, StopSignals};
 use kavka_protocol::ErrorCode;
 use kavka_shell::{Call, ToolResult};
@@ -32,8 +30,6 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 /// The program `timeout` and a closing terminal send their signal twice. Within this time, it counts once.
 const REPEAT_WINDOW: Duration = Duration::from_secs(2);
 const STALLS_SHOWN_MAX: usize = 5;
-/// The sources of a config that a topic (1) or a broker (2) sets for itself at run time.
-const DYNAMIC_SOURCES: [i8; 2] = [1, 2];
 
 pub(super) struct RealSite<'a> {
     call: &'a Call,
@@ -77,44 +73,6 @@ impl<'a> RealSite<'a> {
         }
     }
 
-    /// Calls `ask` for the owners of `keys`, and leaves deleted topics out of the result. Each broker is
-    /// asked by itself, so that one that does not answer fails alone.
-    async fn ask_owners<'k, T, F>(
-        keys: impl Iterator<Item = &'k Key>,
-        ask: impl Fn(Vec<ConfigResource>) -> F,
-    ) -> BTreeMap<&'k Owner, ClusterResult<T>>
-    where
-        F: Future<Output = ClusterResult<BTreeMap<ConfigResource, ClusterResult<T>>>>,
-    {
-        let owners = Vec::from_iter(BTreeSet::from_iter(keys.map(|(owner, _)| owner)));
-        // The topics are sorted next to each other and form one group. Each broker is a group of its own.
-        let are_both_topics =
-            |one: &&Owner, other: &&Owner| matches!((one, other), (Owner::Topic(_), Owner::Topic(_)));
-        let groups: Vec<_> = owners.chunk_by(are_both_topics).collect();
-        let mut requests = Vec::new();
-        for group in &groups {
-            requests.push(ask(group.iter().map(|owner| resource(owner)).collect()));
-        }
-        let answers = join_all(requests).await;
-        let mut results = BTreeMap::new();
-        for (group, mut answer) in groups.into_iter().zip(answers) {
-            for owner in group {
-                let result = match &mut answer {
-                    Ok(answer) => answer
-                        .remove(&resource(owner))
-                        .unwrap_or_else(|| Err(ClusterError::left_out(title(owner)))),
-                    Err(error) => Err(error.clone()),
-                };
-                let is_deleted =
-                    matches!(&result, Err(error) if error.code() == ErrorCode::UnknownTopicOrPartition);
-                if !is_deleted {
-                    results.insert(*owner, result);
-                }
-            }
-        }
-        results
-    }
-
     fn show(&self, progress: &Progress) {
         self.clear_line();
         let out = &self.call.out;
@@ -145,6 +103,42 @@ impl<'a> RealSite<'a> {
 }
 
 impl Site for RealSite<'_> {
+    fn rate_owners(&self, layout: &Layout) -> Vec<Owner> {
+        layout.live_brokers().into_iter().map(Owner::Broker).collect()
+    }
+
+    async fn in_sync(&self, partitions: &[TopicPartition]) -> ToolResult<BTreeMap<TopicPartition, Vec<i32>>> {
+        requests::in_sync(self.cluster, partitions).await
+    }
+
+    async fn read_configs(&self, keys: &[Key]) -> (Configs, Failures) {
+        requests::read_configs(self.cluster, keys).await
+    }
+
+    async fn write_configs(&self, configs: &Configs) -> Failures {
+        let failures = requests::write_configs(self.cluster, configs, &Configs::new()).await;
+        self.cluster.settle().await;
+        failures
+    }
+
+    async fn reassign(&self, targets: &BTreeMap<TopicPartition, Retarget>) -> ToolResult<Refusals> {
+        requests::reassign(self.cluster, targets, None).await
+    }
+
+    async fn choose_log_dirs(
+        &self,
+        broker: i32,
+        paths: &BTreeMap<TopicPartition, String>,
+    ) -> ToolResult<Refusals> {
+        requests::choose_log_dirs(self.cluster, broker, paths).await
+    }
+
+    fn save(&self, journal: &Journal) -> ToolResult {
+        self.file.write(journal)
+    }
+}
+
+impl AttendedSite for RealSite<'_> {
     async fn look(&self) -> ToolResult<Layout> {
         let began = Instant::now();
         let layout = survey::look(self.cluster).await;
@@ -157,97 +151,13 @@ impl Site for RealSite<'_> {
         Ok(self.cluster.nodes().await?.iter().map(|node| node.id).collect())
     }
 
-    async fn in_sync(&self, partitions: &[TopicPartition]) -> ToolResult<BTreeMap<TopicPartition, Vec<i32>>> {
-        let mut topics: Vec<&str> = partitions.iter().map(|it| &*it.topic).collect();
-        topics.dedup();
-        self.cluster.settle().await;
-        let metadata = self.cluster.metadata(Some(&topics)).await?;
-        let in_sync = |name: &TopicPartition| {
-            let partition = metadata.partition(name).ok().filter(|it| it.leader.is_some())?;
-            let online = partition
-                .isr
-                .iter()
-                .filter(|id| !partition.offline_replicas.contains(id));
-            Some((name.clone(), online.copied().collect()))
-        };
-        Ok(partitions.iter().filter_map(in_sync).collect())
+    async fn reports(&self) -> Reports {
+        survey::reports(self.cluster).await
     }
 
-    async fn read_configs(&self, keys: &[Key]) -> (Configs, Failures) {
-        let describe = |resources: Vec<ConfigResource>| async move {
-            self.cluster.describe_configs(&resources, None).await
-        };
-        let described = Self::ask_owners(keys.iter(), describe).await;
-        let (mut configs, mut failures) = (Configs::new(), Failures::new());
-        for key @ (owner, name) in keys {
-            let value = match described.get(owner) {
-                Some(Ok(entries)) => own_value(entries, name),
-                Some(Err(error)) => Err(error.to_string()),
-                None => continue,
-            };
-            match value {
-                Ok(value) => {
-                    configs.insert(key.clone(), value);
-                }
-                Err(cause) => {
-                    let failure = format!("Cannot read {name} of {}: {cause}", title(owner));
-                    failures.insert(owner.clone(), failure);
-                }
-            }
-        }
-        (configs, failures)
-    }
-
-    async fn write_configs(&self, configs: &Configs) -> Failures {
-        let mut changes = BTreeMap::<ConfigResource, Vec<ConfigChange>>::new();
-        for ((owner, name), value) in configs {
-            changes.entry(resource(owner)).or_default().push(match value {
-                Some(value) => ConfigChange::Set(name.clone(), value.clone()),
-                None => ConfigChange::Delete(name.clone()),
-            });
-        }
-        let alter = |resources: Vec<ConfigResource>| {
-            let mut selected = BTreeMap::new();
-            for resource in resources {
-                if let Some(changes) = changes.get(&resource) {
-                    selected.insert(resource, changes.clone());
-                }
-            }
-            async move { self.cluster.alter_configs(&selected).await }
-        };
-        let results = Self::ask_owners(configs.keys(), alter).await;
-        self.cluster.settle().await;
-        let mut failures = Failures::new();
-        for (owner, result) in results {
-            if let Err(error) = result {
-                let failure = format!("Cannot change the throttle of {}: {error}", title(owner));
-                failures.insert(owner.clone(), failure);
-            }
-        }
-        failures
-    }
-
-    async fn reassign(&self, targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>) -> ToolResult<Refusals> {
-        // A target of `None` reverts a reassignment. Only that may change the replication factor.
-        let is_revert = targets.values().all(Option::is_none);
-        let results = match self.cluster.reassign_with(targets, is_revert).await {
-            // A cluster before Kafka 4.1 cannot forbid the change. Then only the schedule checks the factor.
-            Err(error) if error.code() == ErrorCode::UnsupportedVersion => {
-                self.cluster.reassign(targets).await?
-            }
-            results => results?,
-        };
-        Ok(refusals(results, ErrorCode::NoReassignmentInProgress))
-    }
-
-    async fn choose_log_dirs(
-        &self,
-        broker: i32,
-        paths: &BTreeMap<TopicPartition, String>,
-    ) -> ToolResult<Refusals> {
-        let results = self.cluster.move_to_log_dirs(broker, paths).await?;
-        // A broker that has no replica yet answers so, and remembers the directory for it.
-        Ok(refusals(results, ErrorCode::ReplicaNotAvailable))
+    fn note(&self, text: &str) {
+        self.clear_line();
+        self.call.out.note(text);
     }
 
     async fn elect(&self, partitions: &[TopicPartition]) -> ToolResult<usize> {
@@ -256,15 +166,11 @@ impl Site for RealSite<'_> {
             .elect_leaders(ElectionType::Preferred, Some(partitions))
             .await?;
         let elected = results.values().filter(|it| it.is_ok()).count();
-        for (name, reason) in refusals(results, ErrorCode::ElectionNotNeeded) {
+        for (name, reason) in requests::refusals(results, &[ErrorCode::ElectionNotNeeded]) {
             self.call.out.note(&format!("{name} keeps its leader: {reason}"));
         }
         self.cluster.settle().await;
         Ok(elected)
-    }
-
-    fn save(&self, journal: &Journal) -> ToolResult {
-        self.file.write(journal)
     }
 
     async fn pause(&self, progress: &Progress) {
@@ -304,38 +210,4 @@ async fn obey(mut signals: StopSignals, stop: watch::Sender<Option<Stop>>) {
             std::process::exit(1)
         }
     }
-}
-
-fn resource(owner: &Owner) -> ConfigResource {
-    match owner {
-        Owner::Broker(id) => ConfigResource::broker(*id),
-        Owner::Topic(name) => ConfigResource::topic(name),
-    }
-}
-
-fn title(owner: &Owner) -> String {
-    match owner {
-        Owner::Broker(id) => format!("broker {id}"),
-        Owner::Topic(name) => format!("topic {name}"),
-    }
-}
-
-/// The value that the owner itself sets for this config, or `None` if it only inherits one.
-fn own_value(entries: &[ConfigEntry], name: &str) -> Result<Option<String>, String> {
-    let is_own = |it: &&ConfigEntry| it.name.as_str() == name && DYNAMIC_SOURCES.contains(&it.config_source);
-    match entries.iter().find(is_own).map(|it| &it.value) {
-        None => Ok(None),
-        Some(Some(value)) => Ok(Some(value.to_string())),
-        Some(None) => Err("The cluster hides it, so it could not be restored.".to_owned()),
-    }
-}
-
-/// Leaves out the error that is `harmless` for this request, and the partitions that were deleted.
-fn refusals(results: ByPartition<()>, harmless: ErrorCode) -> Refusals {
-    let errors = results
-        .into_iter()
-        .filter_map(|(name, result)| Some((name, result.err()?)));
-    let errors =
-        errors.filter(|(_, error)| ![harmless, ErrorCode::UnknownTopicOrPartition].contains(&error.code()));
-    errors.map(|(name, error)| (name, error.to_string())).collect()
 }

@@ -7,28 +7,31 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::layout::{Broker, Disk, Drain, Layout, PartitionLayout, Replica};
+use super::retention;
 use kavka_cluster_client::admin::log_dirs::LogDir;
 use kavka_cluster_client::admin::reassignments::Reassignment;
 use kavka_cluster_client::{Cluster, ClusterError, Metadata, Node, Partition};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
+use kavka_concepts::node_report::NodeReport;
 use kavka_protocol::ErrorCode;
 use kavka_shell::{ToolResult, fail};
 
 /// A broker that is silent for this long counts as down, even if the controller has not fenced it yet.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(15);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The replicas that brokers have on their disks, by partition and broker id.
 type Stored = HashMap<(TopicPartition, i32), Replica>;
 
-pub async fn look(cluster: &Cluster) -> ToolResult<Layout> {
+pub(super) async fn look(cluster: &Cluster) -> ToolResult<Layout> {
     // Metadata lists the old and the new replicas of a moving partition alike, and a broker's may be older
     // than the controller's list of reassignments. So that list is read before and after the other questions,
     // and a partition counts as moving if it is in either. `settle` lets the brokers catch up.
     let mut reassignments = cluster.list_reassignments().await?;
     cluster.settle().await;
     let metadata = cluster.metadata(None).await?;
-    let impatient = cluster.with_timeouts(BROKER_TIMEOUT, BROKER_TIMEOUT);
+    let impatient = impatient(cluster, BROKER_TIMEOUT);
     let requests = metadata
         .brokers
         .iter()
@@ -50,16 +53,65 @@ pub async fn look(cluster: &Cluster) -> ToolResult<Layout> {
             ),
         }
     }
-    let mut partitions = Vec::new();
+    find_lone_disks(&mut brokers);
+    let (mut partitions, mut topic_ids) = (Vec::new(), BTreeMap::new());
     for (name, topic) in metadata.known_topics() {
         let name = Arc::<str>::from(name);
+        topic_ids.insert(name.clone(), topic.id.as_u128());
         for described in &topic.partitions {
             let name = TopicPartition::new(name.clone(), described.index);
             partitions.push(partition(name, described, &reassignments, &brokers, &stored));
         }
     }
     refuse_hidden_topics(cluster, &metadata, &stored).await?;
-    Ok(Layout::new(brokers, partitions))
+    Ok(Layout {
+        topic_ids,
+        ..Layout::new(brokers, partitions)
+    })
+}
+
+/// A look for a plan, which must also know the brokers' retention and which of them are in maintenance.
+pub async fn look_to_plan(cluster: &Cluster) -> ToolResult<Layout> {
+    let mut layout = look(cluster).await?;
+    let impatient = impatient(cluster, BROKER_TIMEOUT);
+    retention::add_to(&mut layout, &impatient).await?;
+    layout.in_maintenance = impatient.node_report().await?.unwrap_or_default().in_maintenance;
+    Ok(layout)
+}
+
+/// The reports of those brokers that give one soon.
+pub(super) async fn reports(cluster: &Cluster) -> BTreeMap<i32, NodeReport> {
+    let impatient = &impatient(cluster, REPORT_TIMEOUT);
+    let ask = |node: Node| async move {
+        let report = impatient.only_at(node.address).node_report().await;
+        Some((node.id, report.ok()??))
+    };
+    let answers = join_all(cluster.last_listed_nodes().into_iter().map(ask)).await;
+    answers.into_iter().flatten().collect()
+}
+
+fn impatient(cluster: &Cluster, timeout: Duration) -> Cluster {
+    let timeout = timeout.min(cluster.settings().call_timeout);
+    cluster.with_timeouts(timeout, timeout)
+}
+
+/// Log directories on one file system report the same size, and about the same free space.
+fn find_lone_disks(brokers: &mut [Broker]) {
+    let space = |disk: &Disk| {
+        Some((
+            disk.total_bytes?,
+            disk.replica_bytes.saturating_add(disk.other_bytes),
+        ))
+    };
+    let all = Vec::from_iter(brokers.iter().flat_map(|it| &it.disks).filter_map(space));
+    for disk in brokers.iter_mut().flat_map(|it| &mut it.disks) {
+        disk.is_alone = space(disk).is_some_and(|(total, used)| {
+            let alike = all
+                .iter()
+                .filter(|it| it.0 == total && it.1.abs_diff(used) <= total / 100);
+            alike.count() == 1
+        });
+    }
 }
 
 /// Fails if the cluster does not know a broker that is to be drained. The drain of a mistyped id would
@@ -143,6 +195,7 @@ fn disk(broker_id: i32, position: usize, log_dir: LogDir, stored: &mut Stored) -
         replica_count,
         replica_bytes,
         other_bytes: used_bytes.saturating_sub(replica_bytes),
+        is_alone: false,
     }
 }
 

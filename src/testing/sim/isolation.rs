@@ -82,6 +82,10 @@ impl Isolated {
     }
 
     pub fn expect_success(&self, seed: u64) {
+        self.history_of_success(seed);
+    }
+
+    pub fn history_of_success(&self, seed: u64) -> String {
         let SeedOutcome { history, violation } = self.run(seed);
         if let Some(violation) = violation {
             panic!("{history}{violation}");
@@ -89,6 +93,7 @@ impl Isolated {
         if std::env::var_os(TRACE_VARIABLE).is_some() {
             println!("{history}");
         }
+        history
     }
 
     /// Tries the seeds until one shows this violation.

@@ -66,6 +66,16 @@ fn balance_evens_the_open_disks_of_a_broker() {
     assert_eq!(log_dirs[0]["after"]["bytes"], log_dirs[1]["after"]["bytes"]);
     assert_eq!(log_dirs[2]["state"], "cordoned");
     assert_eq!(described(&mut client), [(false, 2), (false, 2), (true, 0)]);
+    // Without the flag, the run has set the adaptive throttle's first rate, and removed it.
+    let metadata = fs::read(format!(
+        "{}/__cluster_metadata-0/00000000000000000000.log",
+        dirs[0]
+    ))
+    .unwrap();
+    assert!(String::from_utf8_lossy(&metadata).contains("16777216"));
+    wait_until("the throttle is gone", || {
+        !tool(&node, "configs --describe --broker 1").contains("bytes.per.second")
+    });
     for partition in 0..4 {
         assert_eq!(topic::read_all(node.address(), "t", partition).len(), 1);
     }

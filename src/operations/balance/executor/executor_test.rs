@@ -3,7 +3,7 @@ use std::cell::{Cell, RefCell};
 use futures_util::FutureExt;
 
 use super::*;
-use crate::layout::{PartitionLayout, Replica};
+use crate::layout::{Drain, Replica};
 use crate::planner::{Wishes, plan};
 use crate::test_support::{GIB, partition, roomy_brokers};
 use kavka_shell::ToolError;
@@ -11,8 +11,9 @@ use kavka_shell::ToolError;
 const THROTTLED: Pace = Pace {
     moves_per_broker: 2,
     bytes_per_second: Some(1000),
+    ..Pace::DEFAULT
 };
-const UNTHROTTLED: Pace = Pace {
+const ADAPTIVE: Pace = Pace {
     bytes_per_second: None,
     ..THROTTLED
 };
@@ -131,6 +132,11 @@ impl Model {
     }
 }
 
+fn failure(sentence: &str, is_denied: bool) -> Failure {
+    let sentence = sentence.to_owned();
+    Failure { sentence, is_denied }
+}
+
 fn retarget(partition: &mut PartitionLayout, target: Option<&Vec<i32>>) {
     let old: Vec<Replica> = partition
         .all_replicas()
@@ -165,20 +171,8 @@ fn retarget(partition: &mut PartitionLayout, target: Option<&Vec<i32>>) {
 }
 
 impl Site for Model {
-    async fn look(&self) -> ToolResult<Layout> {
-        self.step()?;
-        if self.is_blind.get() {
-            return Err(ToolError::Exit(8));
-        }
-        let layout = self.layout.borrow().clone();
-        if let Some(next) = self.next_layout.take() {
-            self.layout.replace(next);
-        }
-        Ok(layout)
-    }
-
-    async fn live_brokers(&self) -> ToolResult<BTreeSet<i32>> {
-        self.step().map(|()| self.layout.borrow().live_brokers())
+    fn rate_owners(&self, layout: &Layout) -> Vec<Owner> {
+        layout.live_brokers().into_iter().map(Owner::Broker).collect()
     }
 
     async fn in_sync(&self, _: &[TopicPartition]) -> ToolResult<BTreeMap<TopicPartition, Vec<i32>>> {
@@ -188,7 +182,7 @@ impl Site for Model {
 
     async fn read_configs(&self, keys: &[Key]) -> (Configs, Failures) {
         if self.step().is_err() {
-            let failures = keys.iter().map(|key| (key.0.clone(), "killed".to_owned()));
+            let failures = keys.iter().map(|key| (key.0.clone(), failure("killed", false)));
             return (Configs::new(), failures.collect());
         }
         let configs = self.stale_configs.borrow().clone();
@@ -205,7 +199,7 @@ impl Site for Model {
         for (key, value) in configs {
             assert!(!matches!(key.0, Owner::Broker(id) if !self.layout.borrow().is_live(id)));
             if self.step().is_err() || self.locked.borrow().as_ref() == Some(&key.0) {
-                failures.insert(key.0.clone(), "refused".to_owned());
+                failures.insert(key.0.clone(), failure("refused", true));
                 continue;
             }
             match value {
@@ -216,11 +210,12 @@ impl Site for Model {
         failures
     }
 
-    async fn reassign(&self, targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>) -> ToolResult<Refusals> {
+    async fn reassign(&self, targets: &BTreeMap<TopicPartition, Retarget>) -> ToolResult<Refusals> {
         self.step()?;
-        for (name, target) in targets {
+        for (name, Retarget { from, to: target }) in targets {
             self.edit(name, |it| {
                 assert!(it.leader.is_some() && it.is_moving() == target.is_none());
+                assert_eq!(it.brokers(), *from);
                 retarget(it, target.as_ref());
             });
         }
@@ -231,14 +226,40 @@ impl Site for Model {
         panic!("each broker has one disk");
     }
 
-    async fn elect(&self, partitions: &[TopicPartition]) -> ToolResult<usize> {
-        self.step().map(|()| partitions.len())
-    }
-
     fn save(&self, journal: &Journal) -> ToolResult {
         self.step()?;
         *self.file.borrow_mut() = (!journal.is_empty()).then(|| journal.to_json().to_string());
         self.step()
+    }
+}
+
+impl AttendedSite for Model {
+    async fn look(&self) -> ToolResult<Layout> {
+        self.step()?;
+        if self.is_blind.get() {
+            return Err(ToolError::Exit(8));
+        }
+        let layout = self.layout.borrow().clone();
+        if let Some(next) = self.next_layout.take() {
+            self.layout.replace(next);
+        }
+        Ok(layout)
+    }
+
+    async fn live_brokers(&self) -> ToolResult<BTreeSet<i32>> {
+        self.step().map(|()| self.layout.borrow().live_brokers())
+    }
+
+    async fn elect(&self, partitions: &[TopicPartition]) -> ToolResult<usize> {
+        self.step().map(|()| partitions.len())
+    }
+
+    async fn reports(&self) -> Reports {
+        Reports::new()
+    }
+
+    fn note(&self, text: &str) {
+        self.lines.borrow_mut().push(text.to_owned());
     }
 
     async fn pause(&self, progress: &Progress) {
@@ -306,7 +327,7 @@ fn kill_at_any_step_leaves_nothing_behind_after_the_next_run() {
     assert!(steps > 50);
     for step in 0..steps {
         for pace in [
-            UNTHROTTLED,
+            ADAPTIVE,
             Pace {
                 bytes_per_second: Some(5),
                 ..THROTTLED
@@ -322,7 +343,7 @@ fn kill_at_any_step_leaves_nothing_behind_after_the_next_run() {
             assert!(model.changes().iter().all(|it| it.moves.is_empty()));
         }
         let model = killed_after(step).unwrap();
-        model.execute(&[], UNTHROTTLED).unwrap();
+        model.execute(&[], ADAPTIVE).unwrap();
         model.assert_clean();
         let model = killed_after(step).unwrap();
         model.cancel().unwrap();
@@ -385,7 +406,7 @@ fn killed_while_moving() -> Model {
 fn throttles_are_removed_although_no_look_succeeds() {
     let model = killed_while_moving();
     model.is_blind.set(true);
-    assert!(model.execute(&[], UNTHROTTLED).is_err());
+    assert!(model.execute(&[], ADAPTIVE).is_err());
     assert_eq!(model.configs, Model::new().configs);
 }
 
@@ -425,7 +446,7 @@ fn refused_throttle_starts_no_move_and_leaves_nothing_behind() {
 fn config_that_cannot_be_restored_holds_back_neither_the_others_nor_the_moves() {
     let model = killed_while_moving();
     model.locked.replace(Some(Owner::Broker(0)));
-    assert!(model.execute(&model.changes(), UNTHROTTLED).is_err());
+    assert!(model.execute(&model.changes(), ADAPTIVE).is_err());
     assert_eq!(model.moving(), []);
     let mut configs = model.configs.borrow().clone();
     configs.retain(|(owner, _), _| *owner != Owner::Broker(0));
@@ -474,7 +495,7 @@ fn throttle_of_a_broker_that_is_down_is_restored_after_its_return() {
     model.cancel().unwrap();
     assert!(model.file.borrow().as_ref().unwrap().contains("\"77\""));
     model.layout.borrow_mut().brokers[1].is_live = true;
-    model.execute(&[], UNTHROTTLED).unwrap();
+    model.execute(&[], ADAPTIVE).unwrap();
     model.assert_clean();
 }
 
@@ -482,7 +503,7 @@ fn throttle_of_a_broker_that_is_down_is_restored_after_its_return() {
 fn progress_has_rate_and_time_left_and_names_a_stall_once() {
     // The model copies as fast with a throttle as without, like the first fetches of a broker.
     for (pace, outlook) in [
-        (UNTHROTTLED, "2.0 GiB/s, 5 s left"),
+        (ADAPTIVE, "2.0 GiB/s, 5 s left"),
         (THROTTLED, "1000 B/s, 2982 h 36 min left"),
     ] {
         let model = Model::new();

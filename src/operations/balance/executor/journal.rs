@@ -7,13 +7,15 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::layout::Layout;
+use crate::layout::{Layout, PartitionLayout};
 use kavka_concepts::TopicPartition;
 
 const VERSION: u64 = 1;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Owner {
+    /// The defaults of all brokers.
+    Cluster,
     Broker(i32),
     Topic(Arc<str>),
 }
@@ -27,7 +29,7 @@ pub(crate) type Configs = BTreeMap<Key, Option<String>>;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Stake {
     /// The value that it would have without us.
-    pub(super) earlier: Option<String>,
+    pub(crate) earlier: Option<String>,
     /// The rates that we may have set, or the entries that we may have added to a list.
     pub(super) ours: BTreeSet<String>,
 }
@@ -49,7 +51,7 @@ impl Journal {
 
     /// Forgets the moves that have ended. A move that somebody has given another target is no longer ours,
     /// and is forgotten too.
-    pub(super) fn forget_finished(&mut self, layout: &Layout) {
+    pub(crate) fn forget_finished(&mut self, layout: &Layout) {
         self.started.retain(|name, target| {
             layout
                 .partition(name)
@@ -57,10 +59,17 @@ impl Journal {
         });
     }
 
+    /// The partitions that are still being moved, of those that `layout` has.
+    pub(crate) fn running<'a>(&self, layout: &'a Layout) -> Vec<&'a PartitionLayout> {
+        let started = self.started.keys().filter_map(|name| layout.partition(name));
+        started.filter(|it| it.is_moving()).collect()
+    }
+
     pub(crate) fn to_json(&self) -> Value {
         let throttle = |((owner, name), stake): (&Key, &Stake)| {
             let mut entry = json!({"name": name, "earlier": stake.earlier, "ours": stake.ours});
             match owner {
+                Owner::Cluster => entry["cluster"] = json!(true),
                 Owner::Broker(id) => entry["broker"] = json!(id),
                 Owner::Topic(topic) => entry["topic"] = json!(&**topic),
             }
@@ -82,6 +91,7 @@ impl Journal {
         let throttle = |it: &Value| {
             let owner = match it.get("topic") {
                 Some(topic) => Owner::Topic(topic.as_str()?.into()),
+                None if it.get("cluster").is_some() => Owner::Cluster,
                 None => Owner::Broker(number(it.get("broker")?)?),
             };
             let earlier = match it.get("earlier")? {

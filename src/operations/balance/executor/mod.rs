@@ -1,8 +1,10 @@
 //! Carries out a plan, or reverts the moves that are running. It reaches the world only through [`Site`].
 //!
 //! ```text
+//! attended    the course of a run that a user watches
 //! schedule    which moves start now, and which can be reverted safely
 //! throttle    the configs that the running moves need
+//! pacer       the rate of the throttle, if the user has given none
 //! journal     what has to be known after a kill: which throttles, cordons and moves are ours
 //! progress    bytes, rate, time left and stalls
 //! ```
@@ -11,9 +13,11 @@
 //! run may die at any point, and the next one still puts everything back. The controller removes an old
 //! replica only when the new one is in sync; nothing here shortens that.
 
+mod attended;
 pub(super) mod journal;
+mod pacer;
 pub(super) mod progress;
-mod schedule;
+pub(super) mod schedule;
 mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,23 +25,38 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use journal::{Configs, Journal, Key, Owner, Stake};
-use progress::{Meter, Progress};
-use schedule::Schedule;
+use pacer::Pacer;
+use progress::Progress;
 use throttle::Needs;
 
-use super::layout::{Drain, Layout};
+use super::layout::{BRIM_PERCENT, Layout, PartitionLayout};
 use super::planner::Change;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
-use kavka_shell::{ToolResult, fail};
+use kavka_concepts::node_report::NodeReport;
+use kavka_shell::ToolResult;
 
 /// The controller refuses a request that makes too many records.
 const PARTITIONS_PER_REQUEST: usize = 1000;
 
 /// Why the cluster has refused each of these partitions. One that was deleted is not among them.
 pub(super) type Refusals = BTreeMap<TopicPartition, String>;
-/// Why the configs of each of these could not be read or changed, as a sentence.
-pub(super) type Failures = BTreeMap<Owner, String>;
+/// Why the configs of each of these could not be read or changed.
+pub(super) type Failures = BTreeMap<Owner, Failure>;
+pub(super) type Reports = BTreeMap<i32, NodeReport>;
+
+#[derive(Debug)]
+pub(super) struct Failure {
+    pub(super) sentence: String,
+    /// True if the user lacks a permission.
+    pub(super) is_denied: bool,
+}
+
+/// A reassignment that is to be made only if the partition has the replicas `from`, or is moving to them.
+pub(super) struct Retarget {
+    pub(super) from: Vec<i32>,
+    /// `None` reverts the running reassignment.
+    pub(super) to: Option<Vec<i32>>,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stop {
@@ -45,28 +64,36 @@ pub(super) enum Stop {
     Now,
 }
 
-/// The cluster, the journal's file and the user.
+/// The cluster, and the place where the journal is kept.
 pub(super) trait Site {
-    /// Reads the brokers and partitions. The result shows every change that was made before the call.
-    async fn look(&self) -> ToolResult<Layout>;
-    /// This asks the cluster for less than `look` does, and so can succeed where that fails.
-    async fn live_brokers(&self) -> ToolResult<BTreeSet<i32>>;
+    /// The configs in which the throttle's rates are set.
+    fn rate_owners(&self, layout: &Layout) -> Vec<Owner>;
     /// The replicas that are in sync and online at this moment, of the partitions that have a leader.
     async fn in_sync(&self, partitions: &[TopicPartition]) -> ToolResult<BTreeMap<TopicPartition, Vec<i32>>>;
     /// Topics that were deleted are left out.
     async fn read_configs(&self, keys: &[Key]) -> (Configs, Failures);
     /// Topics that were deleted are passed over.
     async fn write_configs(&self, configs: &Configs) -> Failures;
-    /// A target of `None` reverts a reassignment.
-    async fn reassign(&self, targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>) -> ToolResult<Refusals>;
+    async fn reassign(&self, targets: &BTreeMap<TopicPartition, Retarget>) -> ToolResult<Refusals>;
     async fn choose_log_dirs(
         &self,
         broker: i32,
         paths: &BTreeMap<TopicPartition, String>,
     ) -> ToolResult<Refusals>;
+    /// The journal must be durable before the next change of the cluster.
+    fn save(&self, journal: &Journal) -> ToolResult;
+}
+
+/// The site of a run that a user watches from its beginning to its end.
+pub(super) trait AttendedSite: Site {
+    /// Reads the brokers and partitions. The result shows every change that was made before the call.
+    async fn look(&self) -> ToolResult<Layout>;
+    /// This asks the cluster for less than `look` does, and so can succeed where that fails.
+    async fn live_brokers(&self) -> ToolResult<BTreeSet<i32>>;
+    async fn reports(&self) -> Reports;
     /// Returns how many leaders were elected.
     async fn elect(&self, partitions: &[TopicPartition]) -> ToolResult<usize>;
-    fn save(&self, journal: &Journal) -> ToolResult;
+    fn note(&self, text: &str);
     /// Shows the progress, and gives the moves some time.
     async fn pause(&self, progress: &Progress);
     /// Whether the user has asked to stop, and how soon.
@@ -77,7 +104,21 @@ pub(super) trait Site {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Pace {
     pub(super) moves_per_broker: usize,
+    /// With `None`, the `Pacer` chooses the rate.
     pub(super) bytes_per_second: Option<u64>,
+    /// How many changes may start at one look.
+    pub(super) starts_max: usize,
+    /// A move does not start if it would fill a disk further.
+    pub(super) fill_percent_max: u64,
+}
+
+impl Pace {
+    pub(super) const DEFAULT: Self = Self {
+        moves_per_broker: 4,
+        bytes_per_second: None,
+        starts_max: PARTITIONS_PER_REQUEST,
+        fill_percent_max: BRIM_PERCENT,
+    };
 }
 
 /// What a run has done so far.
@@ -109,12 +150,15 @@ struct ConfigUpdate {
 
 pub(super) struct Executor<'a, S> {
     site: &'a S,
-    journal: Journal,
+    pub(super) journal: Journal,
     /// The journal as its file has it.
     saved: Journal,
     /// The needs that this run has written to the cluster, and not yet taken out again.
     met: Needs,
     last_writes: BTreeMap<Key, LastWrite>,
+    pacer: Pacer,
+    /// True once the user has turned out to lack the permission for throttles.
+    is_unthrottled: bool,
     pub(super) tally: Tally,
 }
 
@@ -126,63 +170,42 @@ impl<'a, S: Site> Executor<'a, S> {
             journal,
             met: Needs::new(),
             last_writes: BTreeMap::new(),
+            pacer: Pacer::default(),
+            is_unthrottled: false,
             tally: Tally::default(),
         }
     }
 
-    /// Makes these changes, and waits for them and for the running moves that concern this run. A change is
-    /// dropped if its partition is no longer as the plan found it.
-    pub(super) async fn run(&mut self, changes: &[Change], drain: &Drain, pace: Pace) -> ToolResult {
-        let wanted = changes
-            .iter()
-            .filter(|it| !self.tally.refusals.contains_key(&it.partition));
-        let mut schedule = Schedule::new(wanted.collect(), pace.moves_per_broker);
-        let (mut meter, mut is_first_look) = (Meter::new(pace.bytes_per_second), true);
-        loop {
-            let layout = self.site.look().await?;
-            self.journal.forget_finished(&layout);
-            let running = schedule::awaited(&layout, &self.journal, drain);
-            if is_first_look {
-                self.tally.awaited += running.len();
-                is_first_look = false;
-            }
-            let starting = match self.site.stop() {
-                None => schedule.take_next(&layout, !running.is_empty()),
-                Some(Stop::AfterRunningMoves) => Vec::new(),
-                Some(Stop::Now) => return Ok(()),
-            };
-            if running.is_empty() && starting.is_empty() {
-                return Ok(());
-            }
-            self.prepare(&layout, &starting, pace).await?;
-            self.start(&starting).await?;
-            let waiting = starting.iter().copied().chain(schedule.waiting());
-            let progress = meter.measure(self.site.elapsed(), &layout, &running, waiting);
-            self.site.pause(&progress).await;
-        }
+    /// The rate that the pacer finds right for our moves now.
+    pub(super) fn adapt_rate(&mut self, now: Duration, layout: &Layout, reports: &Reports) -> u64 {
+        self.pacer
+            .rate(now, layout, &self.journal.running(layout), reports)
     }
 
     /// Saves the starting moves in the journal, and sets the throttles that they and the running ones need.
-    async fn prepare(&mut self, layout: &Layout, starting: &[&Change], pace: Pace) -> ToolResult {
+    /// Returns the failures to set one. A failure to remove one is left for the next call.
+    pub(super) async fn prepare(
+        &mut self,
+        layout: &Layout,
+        starting: &[&Change],
+        rate: Option<u64>,
+    ) -> ToolResult<Failures> {
         for change in starting.iter().filter(|change| !change.moves.is_empty()) {
             self.journal
                 .started
                 .insert(change.partition.clone(), change.after.clone());
         }
-        let needs = match pace.bytes_per_second {
-            Some(rate) => throttle::configs(layout, &self.journal, rate),
+        let needs = match rate {
+            Some(rate) => throttle::configs(layout, &self.journal, &self.site.rate_owners(layout), rate),
             None => Needs::new(),
         };
         // This also saves the journal.
-        let failures = self.set_throttles(&layout.live_brokers(), &needs).await?;
-        // Only a throttle that cannot be set stops the run. One that cannot be removed is reported later.
-        if let Some(failure) = needs.keys().find_map(|(owner, _)| failures.get(owner)) {
-            fail!("{failure}");
-        }
-        Ok(())
+        let mut failures = self.set_throttles(&layout.live_brokers(), &needs).await?;
+        failures.retain(|owner, _| needs.keys().any(|(needing, _)| needing == owner));
+        Ok(failures)
     }
 
-    async fn start(&mut self, changes: &[&Change]) -> ToolResult {
+    pub(super) async fn start(&mut self, changes: &[&Change]) -> ToolResult {
         // The directories are chosen before the reassignment. A broker remembers the directory for a replica
         // that it does not have yet.
         let mut paths = BTreeMap::<i32, BTreeMap<_, _>>::new();
@@ -199,10 +222,11 @@ impl<'a, S: Site> Executor<'a, S> {
         self.choose_log_dirs(&paths).await?;
         let is_due =
             |it: &&&Change| it.before != it.after && !self.tally.refusals.contains_key(&it.partition);
-        let due = changes.iter().filter(is_due);
-        let targets: BTreeMap<_, _> = due
-            .map(|it| (it.partition.clone(), Some(it.after.clone())))
-            .collect_by_insert();
+        let mut targets = BTreeMap::new();
+        for change in changes.iter().filter(is_due) {
+            let (from, to) = (change.before.clone(), Some(change.after.clone()));
+            targets.insert(change.partition.clone(), Retarget { from, to });
+        }
         if !targets.is_empty() {
             self.tally.refusals.extend(self.site.reassign(&targets).await?);
         }
@@ -324,28 +348,6 @@ impl<'a, S: Site> Executor<'a, S> {
         Ok(())
     }
 
-    /// Ends each run, also one that has failed. Returns what is left for a later one: moves that are still
-    /// running, and the configs of brokers that are down.
-    pub(super) async fn restore(&mut self) -> ToolResult<&Journal> {
-        if self.journal.throttles.is_empty() && self.journal.started.is_empty() {
-            self.save()?;
-            return Ok(&self.journal);
-        }
-        // The throttles must be removed even if the look fails. That needs only the live brokers.
-        let live = match self.site.look().await {
-            Ok(layout) => {
-                self.journal.forget_finished(&layout);
-                layout.live_brokers()
-            }
-            Err(_) => self.site.live_brokers().await?,
-        };
-        let failures = self.set_throttles(&live, &Needs::new()).await?;
-        if !failures.is_empty() {
-            fail!("{}", Vec::from_iter(failures.into_values()).join("\n"));
-        }
-        Ok(&self.journal)
-    }
-
     /// Asks the brokers side by side, and notes their refusals.
     async fn choose_log_dirs(
         &mut self,
@@ -360,12 +362,10 @@ impl<'a, S: Site> Executor<'a, S> {
         Ok(())
     }
 
-    /// Reverts the moves that an earlier run has started.
-    pub(super) async fn cancel(&mut self) -> ToolResult {
-        let layout = self.site.look().await?;
-        self.journal.forget_finished(&layout);
-        let reverts = schedule::reverts(&layout, &self.journal);
-        self.tally.refusals = reverts.unsafe_ones;
+    /// Reverts these moves of ours. The tally gets those that must go on as its refusals.
+    pub(super) async fn revert(&mut self, layout: &Layout, partitions: &[&PartitionLayout]) -> ToolResult {
+        let reverts = schedule::reverts(layout, partitions);
+        self.tally.refusals.extend(reverts.unsafe_ones);
         // Choosing a replica's present directory cancels its copy to another one.
         self.choose_log_dirs(&reverts.log_dirs).await?;
         for some in reverts.reassignments.chunks(PARTITIONS_PER_REQUEST) {
@@ -378,7 +378,8 @@ impl<'a, S: Site> Executor<'a, S> {
                     && let Some(isr) = in_sync.get(name)
                     && schedule::has_old_copy(partition, isr)
                 {
-                    targets.insert(name.clone(), None);
+                    let (from, to) = (partition.brokers(), None);
+                    targets.insert(name.clone(), Retarget { from, to });
                 } else {
                     self.tally
                         .refusals
@@ -388,19 +389,6 @@ impl<'a, S: Site> Executor<'a, S> {
             if !targets.is_empty() {
                 self.tally.refusals.extend(self.site.reassign(&targets).await?);
             }
-        }
-        self.tally.reverted = self
-            .journal
-            .started
-            .len()
-            .saturating_sub(self.tally.refusals.len());
-        Ok(())
-    }
-
-    /// Hands the leadership back to the preferred leaders that could lead but do not.
-    pub(super) async fn elect(&mut self, layout: &Layout, drain: &Drain) -> ToolResult {
-        for some in layout.due_elections(drain).chunks(PARTITIONS_PER_REQUEST) {
-            self.tally.elected += self.site.elect(some).await?;
         }
         Ok(())
     }

@@ -118,7 +118,10 @@ impl Meter {
             };
             if watch.since + STALL <= now && !watch.is_reported {
                 watch.is_reported = true;
-                let (name, cause) = (&partition.name, stall_cause(layout, partition));
+                let (name, cause) = (
+                    &partition.name,
+                    stall_cause(layout, partition, self.throttle.is_some()),
+                );
                 stalls.push(format!(
                     "{name} has made no progress for {}: {cause}.",
                     duration(STALL)
@@ -146,7 +149,7 @@ fn throttle_count(running: &[&PartitionLayout]) -> usize {
 }
 
 /// What the future replicas, and the new replicas outside the ISR, still lack.
-fn left_bytes(partition: &PartitionLayout) -> u64 {
+pub(crate) fn left_bytes(partition: &PartitionLayout) -> u64 {
     let mut left = 0_u64;
     for replica in &partition.replicas {
         let lags = partition.adding.contains(&replica.broker) && !partition.isr.contains(&replica.broker);
@@ -160,14 +163,18 @@ fn left_bytes(partition: &PartitionLayout) -> u64 {
     left
 }
 
-fn stall_cause(layout: &Layout, partition: &PartitionLayout) -> String {
+fn stall_cause(layout: &Layout, partition: &PartitionLayout, has_fixed_rate: bool) -> String {
     let down = listed(partition.adding.iter().filter(|id| !layout.is_live(**id)));
     if partition.leader.is_none() {
         "it has no leader".to_owned()
     } else if !down.is_empty() {
         format!("broker {down} is down. Start it, or use Ctrl-C twice and --cancel")
+    } else if has_fixed_rate {
+        "it may be written to faster than it is copied. Use Ctrl-C twice, and run again without --throttle, or with \
+         a higher one".to_owned()
     } else {
-        "it may be written to faster than it is copied. Use Ctrl-C twice, and run again with a higher --throttle".to_owned()
+        "it may be written to faster than it is copied. If the throttle is the cause, its rate rises by itself. \
+         `kavka status` shows other causes".to_owned()
     }
 }
 

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::journal::Journal;
-use super::{PARTITIONS_PER_REQUEST, Refusals};
-use crate::layout::{BRIM_PERCENT, Drain, Layout, PartitionLayout};
+use super::{Pace, Refusals};
+use crate::layout::{Drain, Layout, PartitionLayout};
 use crate::planner::{Change, Place};
 use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
@@ -18,10 +18,9 @@ const SMALL_MOVES_IN_ONE: usize = 16;
 
 pub(super) const NO_OLD_COPY: &str = "none of its old replicas is in sync, so reverting could lose records";
 
-pub(super) struct Schedule<'a> {
+pub(crate) struct Schedule<'a> {
     waiting: Vec<&'a Change>,
-    /// The most that the moves from and to one broker may weigh at a time.
-    weight_max: usize,
+    pace: Pace,
 }
 
 /// What the running moves, also those of others, take up.
@@ -44,21 +43,25 @@ pub(super) struct Reverts {
 }
 
 impl<'a> Schedule<'a> {
-    pub(super) fn new(waiting: Vec<&'a Change>, moves_per_broker: usize) -> Self {
-        Self {
-            waiting,
-            weight_max: moves_per_broker.saturating_mul(SMALL_MOVES_IN_ONE),
-        }
+    pub(crate) fn new(waiting: Vec<&'a Change>, pace: Pace) -> Self {
+        Self { waiting, pace }
     }
 
-    pub(super) fn waiting(&self) -> impl Iterator<Item = &'a Change> {
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = &'a Change> {
         self.waiting.iter().copied()
     }
 
     /// Takes out the changes that may start now, and drops those that are out of date. If no move of ours
     /// is running, one change starts however busy its brokers are, since the moves of others may never end.
-    pub(super) fn take_next(&mut self, layout: &Layout, has_running_moves: bool) -> Vec<&'a Change> {
+    pub(crate) fn take_next(&mut self, layout: &Layout, has_running_moves: bool) -> Vec<&'a Change> {
         let (mut usage, mut starting) = (Usage::of(layout), Vec::new());
+        let Pace {
+            starts_max,
+            fill_percent_max,
+            ..
+        } = self.pace;
+        // The most that the moves from and to one broker may weigh at a time.
+        let weight_max = self.pace.moves_per_broker.saturating_mul(SMALL_MOVES_IN_ONE);
         for change in std::mem::take(&mut self.waiting) {
             let partition = match layout.partition(&change.partition) {
                 Some(partition) if is_current(layout, partition, change) => partition,
@@ -66,11 +69,13 @@ impl<'a> Schedule<'a> {
             };
             let targets = || change.moves.iter().map(|planned| &planned.to);
             let (brokers, weight) = (busy_brokers(partition, change), weight(partition));
-            let is_free = |id: &i32| usage.weights.get(id).unwrap_or(&0) + weight <= self.weight_max;
+            let is_free = |id: &i32| usage.weights.get(id).unwrap_or(&0) + weight <= weight_max;
             let is_only_move = !has_running_moves && starting.is_empty();
             let is_within_limits =
-                starting.len() < PARTITIONS_PER_REQUEST && (is_only_move || brokers.iter().all(is_free));
-            if is_within_limits && targets().all(|to| usage.has_room(layout, to, partition.bytes)) {
+                starting.len() < starts_max && (is_only_move || brokers.iter().all(is_free));
+            if is_within_limits
+                && targets().all(|to| usage.has_room(layout, to, partition.bytes, fill_percent_max))
+            {
                 usage.add_weight(brokers, weight);
                 for to in targets() {
                     usage.add_arrival(to.broker, disk_at(layout, to), partition.bytes);
@@ -113,6 +118,7 @@ fn is_current(layout: &Layout, partition: &PartitionLayout, change: &Change) -> 
             return false;
         };
         broker.is_live
+            && (change.before.contains(&to.broker) || !layout.would_keep_less(to.broker, partition))
             && broker
                 .disks
                 .get(disk_at(layout, to))
@@ -173,9 +179,9 @@ impl Usage {
         *sum = sum.saturating_add(bytes);
     }
 
-    /// True if the disk stays within `BRIM_PERCENT` of its size with all that is to arrive. The plan counts
+    /// True if the disk stays within `percent` of its size with all that is to arrive. The plan counts
     /// on the replicas that leave a disk, but they may not have left yet.
-    fn has_room(&self, layout: &Layout, to: &Place, bytes: u64) -> bool {
+    fn has_room(&self, layout: &Layout, to: &Place, bytes: u64, percent: u64) -> bool {
         let position = disk_at(layout, to);
         let arriving = self
             .arrivals
@@ -185,7 +191,7 @@ impl Usage {
         let disk = layout
             .broker(to.broker)
             .and_then(|broker| broker.disks.get(position));
-        disk.is_some_and(|disk| disk.replica_bytes.saturating_add(arriving) <= disk.limit(BRIM_PERCENT))
+        disk.is_some_and(|disk| disk.replica_bytes.saturating_add(arriving) <= disk.limit(percent))
     }
 }
 
@@ -218,9 +224,9 @@ pub(super) fn has_old_copy(partition: &PartitionLayout, isr: &[i32]) -> bool {
     partition.leader.is_some() && old.any(|it| !it.is_offline && isr.contains(&it.broker))
 }
 
-pub(super) fn reverts(layout: &Layout, journal: &Journal) -> Reverts {
+pub(super) fn reverts(layout: &Layout, partitions: &[&PartitionLayout]) -> Reverts {
     let mut reverts = Reverts::default();
-    for partition in journal.started.keys().filter_map(|name| layout.partition(name)) {
+    for partition in partitions {
         let name = &partition.name;
         if partition.is_reassigning() && !has_old_copy(partition, &partition.isr) {
             reverts.unsafe_ones.insert(name.clone(), NO_OLD_COPY.to_owned());

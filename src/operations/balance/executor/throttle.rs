@@ -20,8 +20,8 @@ const RATES: [&str; 3] = [LEADER_RATE, FOLLOWER_RATE, LOG_DIR_RATE];
 /// For each config, the rate or the entries of its list that the running moves need.
 pub(super) type Needs = BTreeMap<Key, BTreeSet<String>>;
 
-/// What the moves in the journal need, whether they run already or are about to.
-pub(super) fn configs(layout: &Layout, journal: &Journal, bytes_per_second: u64) -> Needs {
+/// What the moves in the journal need, whether they run already or are about to. `owners` get the rates.
+pub(super) fn configs(layout: &Layout, journal: &Journal, owners: &[Owner], bytes_per_second: u64) -> Needs {
     let mut configs = Needs::new();
     // Each moving partition lists its old replicas as throttled leaders, and its new ones as followers.
     for (name, target) in &journal.started {
@@ -46,11 +46,10 @@ pub(super) fn configs(layout: &Layout, journal: &Journal, bytes_per_second: u64)
             );
         }
     }
-    // While anything moves, each live broker gets the rates.
     if !journal.started.is_empty() {
-        for broker in layout.brokers.iter().filter(|broker| broker.is_live) {
+        for owner in owners {
             for config in RATES {
-                let key = (Owner::Broker(broker.id), config.to_owned());
+                let key = (owner.clone(), config.to_owned());
                 configs.insert(key, BTreeSet::from([bytes_per_second.to_string()]));
             }
         }
@@ -67,7 +66,7 @@ pub(super) fn next(
     needed: &BTreeSet<String>,
 ) -> (Option<String>, Stake) {
     match owner {
-        Owner::Broker(_) => next_rate(current, stake, needed),
+        Owner::Cluster | Owner::Broker(_) => next_rate(current, stake, needed),
         Owner::Topic(_) => next_list(current, stake, needed),
     }
 }

@@ -77,9 +77,10 @@ pub(super) fn standings(state: &State<'_>, broker: usize, strictness: Strictness
 /// Returns true if it has moved a replica. Returns false once time is up, because the plan is then given up.
 pub(super) fn even_out(state: &mut State<'_>, strictness: Strictness) -> bool {
     let is_uneven = |broker: &usize| {
-        standings(state, *broker, strictness)
-            .iter()
-            .any(|disk| !disk.is_even)
+        state.is_in_scope(*broker)
+            && standings(state, *broker, strictness)
+                .iter()
+                .any(|disk| !disk.is_even)
     };
     let uneven: Vec<usize> = state.open.iter().copied().filter(is_uneven).collect();
     // A drain copies only what it has to, so it does not even out disks.

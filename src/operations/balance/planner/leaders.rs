@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::Scope;
 use super::state::{Slot, State};
 
 /// `handovers[from][&to]` lists the partitions whose leadership the broker `from` could hand to the broker
@@ -50,9 +51,11 @@ pub(super) fn even_out(state: &mut State<'_>) {
 /// Offers each partition that has a replica without a hold.
 fn first_handovers(state: &State<'_>) -> Handovers {
     let may_change = |&partition: &usize| {
-        state.slots[partition]
-            .iter()
-            .any(|slot| state.hold(partition, slot).is_none())
+        // The relief of a disk reorders only what it moves.
+        let is_in_scope =
+            |slot: &&Slot| !matches!(state.bounds.scope, Scope::FullDisks(_)) || slot.has_left();
+        let mut slots = state.slots[partition].iter().filter(is_in_scope);
+        slots.any(|slot| state.hold(partition, slot).is_none())
     };
     let mut partitions: Vec<usize> = (0..state.slots.len()).filter(may_change).collect();
     // Each list is used from its end, so the partitions that are reassigned anyway are sorted last. Otherwise

@@ -27,6 +27,7 @@ mod state;
 mod swaps;
 mod unmet;
 
+use std::collections::BTreeSet;
 use std::iter::zip;
 
 use state::State;
@@ -41,6 +42,27 @@ pub struct Wishes {
     pub drain: Drain,
     /// A broker whose bytes are this close to the mean is even, however small the mean is.
     pub min_difference_bytes: u64,
+}
+
+/// What self-healing leaves alone, although a person's run would not.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Bounds {
+    pub(crate) scope: Scope,
+    /// These brokers neither get nor give replicas, unless they are drained.
+    pub(crate) idle_brokers: BTreeSet<i32>,
+    pub(crate) held: BTreeSet<TopicPartition>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum Scope {
+    #[default]
+    Everything,
+    /// A drain that fills no disk beyond `FILL_PERCENT`.
+    Rebuild,
+    /// Only the full disks of these brokers are relieved.
+    FullDisks(BTreeSet<i32>),
+    /// Each move has one of these brokers at one end.
+    Around(BTreeSet<i32>),
 }
 
 /// In the order of their rank.
@@ -128,12 +150,19 @@ impl Change {
 }
 
 pub(crate) fn plan(layout: &Layout, wishes: &Wishes) -> Plan {
-    plan_while(layout, wishes, &|| true).unwrap_or_default()
+    plan_within(layout, wishes, &Bounds::default())
+}
+
+pub(crate) fn plan_within(layout: &Layout, wishes: &Wishes, bounds: &Bounds) -> Plan {
+    search(State::new(layout, wishes, bounds), &|| true).unwrap_or_default()
 }
 
 /// Gives up, and returns no plan, once `has_time` is false. From then on it must stay false.
 pub fn plan_while(layout: &Layout, wishes: &Wishes, has_time: &dyn Fn() -> bool) -> Option<Plan> {
-    let mut state = State::new(layout, wishes);
+    search(State::new(layout, wishes, &Bounds::default()), has_time)
+}
+
+fn search<'a>(mut state: State<'a>, has_time: &'a dyn Fn() -> bool) -> Option<Plan> {
     state.has_time = has_time;
     let (before, disks_before) = (state.loads(), state.disk_bytes());
     // Uneven bytes start a plan only if they are beyond their thresholds (`Loose`). Once anything has moved,
@@ -164,6 +193,9 @@ fn pairs<T>(before: Vec<T>, after: Vec<T>) -> Vec<[T; 2]> {
 
 /// One round over all goals except `Leaders`, which moves no replica. Returns true if a replica has moved.
 fn improve(state: &mut State<'_>, strictness: Strictness) -> bool {
+    if matches!(state.bounds.scope, Scope::FullDisks(_)) {
+        return placing::relieve_full_disks(state);
+    }
     let mut has_moved = placing::drain(state);
     has_moved |= placing::spread_over_racks(state);
     has_moved |= placing::relieve_full_disks(state);

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use super::Goal;
 use super::state::{Slot, Spot, State};
-use crate::layout::{BRIM_PERCENT, FILL_PERCENT, FULL_PERCENT};
+use crate::layout::{FILL_PERCENT, FULL_PERCENT};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 
 // The least that a partition must gain in racks by a move.
@@ -91,7 +91,7 @@ fn drain_target(state: &State<'_>, partition: usize, from: usize, to: usize) -> 
         return None;
     }
     let spot_below_fill = state.spot_on(partition, to, FILL_PERCENT);
-    let spot = spot_below_fill.or_else(|| state.spot_on(partition, to, BRIM_PERCENT))?;
+    let spot = spot_below_fill.or_else(|| state.spot_on(partition, to, state.drain_percent()))?;
     let rack_gain = state.rack_gain(partition, from, to);
     let rank = DrainRank {
         loses_rack: rack_gain < 0,
@@ -170,7 +170,7 @@ pub(super) fn relieve_full_disks(state: &mut State<'_>) -> bool {
     let (mut movable, mut has_moved) = (None, false);
     for broker in state.open.clone() {
         for disk in 0..state.brokers[broker].disks.len() {
-            if excess(state, broker, disk, FULL_PERCENT) > 0 {
+            if excess(state, broker, disk, FULL_PERCENT) > 0 && state.is_in_scope(broker) {
                 let movable = movable.get_or_insert_with(|| state.movable(0..state.slots.len()));
                 has_moved |= relieve(state, broker, disk, &movable[broker]);
             }

@@ -19,6 +19,7 @@ fn draining(broker: i32, paths: &[&str]) -> Wishes {
     let paths = paths.iter().map(ToString::to_string).collect();
     Wishes {
         drain: Drain {
+            failed: Default::default(),
             brokers: [broker].into(),
             paths,
         },

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use super::{Change, Goal, Load, Move, Place, Wishes};
-use crate::layout::{Disk, FILL_PERCENT, Layout, PartitionLayout, Replica};
+use super::{Bounds, Change, Goal, Load, Move, Place, Scope, Wishes};
+use crate::layout::{BRIM_PERCENT, Disk, FILL_PERCENT, Layout, PartitionLayout, Replica};
 
 /// A topic with at most this many partitions has no `topic_counts`. Its replicas are counted when needed.
 const SMALL_TOPIC_PARTITIONS: usize = 8;
@@ -40,9 +40,12 @@ pub(super) enum Obstacle {
     Cordoned,
     /// A drain moves only what it drains.
     NotDrained,
+    /// The `Bounds` rule it out.
+    OutOfBounds,
     /// The target has a replica of the partition already.
     Present,
     Racks,
+    ShorterRetention,
     NoRoom,
 }
 
@@ -66,6 +69,7 @@ pub(super) struct DiskSums {
 pub(super) struct State<'a> {
     pub(super) layout: &'a Layout,
     pub(super) wishes: &'a Wishes,
+    pub(super) bounds: &'a Bounds,
     /// The long searches end when this is false.
     pub(super) has_time: &'a dyn Fn() -> bool,
     pub(super) brokers: Vec<BrokerSums>,
@@ -94,13 +98,16 @@ impl Slot {
 }
 
 impl<'a> State<'a> {
-    pub(super) fn new(layout: &'a Layout, wishes: &'a Wishes) -> Self {
+    pub(super) fn new(layout: &'a Layout, wishes: &'a Wishes, bounds: &'a Bounds) -> Self {
         let brokers = broker_sums(layout, wishes);
+        let takes_part =
+            |it: &usize| brokers[*it].is_open && !bounds.idle_brokers.contains(&layout.brokers[*it].id);
         let mut state = Self {
             layout,
             wishes,
+            bounds,
             has_time: &|| true,
-            open: (0..brokers.len()).filter(|it| brokers[*it].is_open).collect(),
+            open: (0..brokers.len()).filter(takes_part).collect(),
             brokers,
             slots: Vec::new(),
             holds: Vec::new(),
@@ -157,6 +164,8 @@ impl<'a> State<'a> {
             Some(Obstacle::NoLeader)
         } else if partition.is_moving() {
             Some(Obstacle::Moving)
+        } else if self.bounds.held.contains(&partition.name) {
+            Some(Obstacle::OutOfBounds)
         } else if self.wishes.drain.is_active() {
             // A drain also has to move replicas that are offline or on cordoned brokers.
             None
@@ -185,6 +194,26 @@ impl<'a> State<'a> {
 
     pub(super) fn size(&self, partition: usize) -> u64 {
         self.layout.partitions[partition].bytes.min(PARTITION_BYTES_MAX)
+    }
+
+    /// How far a drain fills a disk if it finds no other room.
+    pub(super) fn drain_percent(&self) -> u64 {
+        match self.bounds.scope {
+            Scope::Rebuild => FILL_PERCENT,
+            _ => BRIM_PERCENT,
+        }
+    }
+
+    pub(super) fn is_in_scope(&self, broker: usize) -> bool {
+        match &self.bounds.scope {
+            Scope::FullDisks(ids) | Scope::Around(ids) => ids.contains(&self.layout.brokers[broker].id),
+            _ => true,
+        }
+    }
+
+    pub(super) fn would_keep_less(&self, partition: usize, broker: usize) -> bool {
+        let (id, found) = (self.layout.brokers[broker].id, &self.layout.partitions[partition]);
+        self.layout.would_keep_less(id, found) && !self.was_on(partition, broker)
     }
 
     pub(super) fn slot(&self, partition: usize, broker: usize) -> Option<&Slot> {
@@ -267,7 +296,7 @@ impl<'a> State<'a> {
             .iter()
             .find(|it| it.broker == id);
         // A broker whose own replica is offline cannot take the partition again.
-        if own.is_some_and(|replica| replica.is_offline) {
+        if own.is_some_and(|replica| replica.is_offline) || self.would_keep_less(partition, broker) {
             return None;
         }
         let rank = |disk: usize| {
@@ -291,10 +320,14 @@ impl<'a> State<'a> {
         let slot = self.slot(partition, from).ok_or(Obstacle::Moving)?;
         if let Some(hold) = self.hold(partition, slot) {
             Err(hold)
+        } else if !self.is_in_scope(from) && !self.is_in_scope(to) {
+            Err(Obstacle::OutOfBounds)
         } else if self.rack_gain(partition, from, to) < 0 {
             Err(Obstacle::Racks)
         } else if self.slot(partition, to).is_some() {
             Err(Obstacle::Present)
+        } else if self.would_keep_less(partition, to) {
+            Err(Obstacle::ShorterRetention)
         } else {
             self.spot_on(partition, to, FILL_PERCENT).ok_or(Obstacle::NoRoom)
         }

@@ -9,7 +9,7 @@ use std::ops::Range;
 use super::state::{Obstacle, Slot, State};
 use super::swaps::{Band, Strictness};
 use super::{Goal, Unmet, counts, disks, placing};
-use crate::layout::{BRIM_PERCENT, FILL_PERCENT, FULL_PERCENT};
+use crate::layout::{FILL_PERCENT, FULL_PERCENT};
 use kavka_collections::stable_sort::CollectByInsert;
 use kavka_shell::units::{bytes, counted, listed};
 
@@ -52,6 +52,7 @@ fn undrained<'a>(state: &'a State<'_>) -> impl Iterator<Item = usize> + 'a {
 
 /// Says why a drain is impossible, if a partition has more replicas than brokers would remain for it.
 pub(super) fn too_few_brokers(state: &State<'_>) -> Option<String> {
+    let open = state.brokers.iter().filter(|it| it.is_open).count();
     undrained(state).find_map(|partition| {
         let slots = &state.slots[partition];
         // A broker that is down still counts for the partition if its replica stays there.
@@ -62,7 +63,7 @@ pub(super) fn too_few_brokers(state: &State<'_>) -> Option<String> {
             |slot: &&Slot| slot.is_drained && slot.at.disk.is_none() && state.brokers[slot.at.broker].is_open;
         let down_but_counted = slots.iter().filter(stays_down).count();
         let open_but_unusable = slots.iter().filter(is_on_failed_disk).count();
-        let left = state.open.len() + down_but_counted - open_but_unusable;
+        let left = open + down_but_counted - open_but_unusable;
         let name = &state.layout.partitions[partition].name.topic;
         (left < slots.len()).then(|| {
             let (needed, left) = (counted(slots.len(), "replica"), counted(left, "broker"));
@@ -86,11 +87,29 @@ fn drain(state: &State<'_>) -> Vec<String> {
                     "{name} has no leader, and any of its replicas on {brokers} may be the last with all records."
                 )
             }
+            Some(Obstacle::OutOfBounds) => {
+                format!(
+                    "{name} has damaged records, whose last sound copy may be on the replica that would go."
+                )
+            }
             Some(_) => format!("{name} is being moved already, and has to finish that first."),
-            None => format!(
-                "{name} ({}) fits on no other broker without filling a disk beyond {BRIM_PERCENT} %.",
-                bytes(partition.bytes)
-            ),
+            None => {
+                let is_free = |to: &&usize| !state.was_on(index, **to);
+                let free = || state.open.iter().filter(is_free);
+                if free().next().is_none() {
+                    format!("{name} is on each broker that takes replicas.")
+                } else if free().all(|to| state.would_keep_less(index, *to)) {
+                    format!(
+                        "The other brokers would keep the records of {name} for less time. Give the topic a \
+                         retention and a cleanup.policy of its own, or the brokers the same ones."
+                    )
+                } else {
+                    let (size, percent) = (bytes(partition.bytes), state.drain_percent());
+                    format!(
+                        "{name} ({size}) fits on no other broker without filling a disk beyond {percent} %."
+                    )
+                }
+            }
         }
     };
     undrained(state).map(explain).collect()
@@ -223,6 +242,8 @@ fn cause(obstacle: Obstacle) -> String {
         Obstacle::Offline => "a partition with an offline replica is left alone",
         Obstacle::Cordoned => "a partition with a replica on a cordoned broker is left alone",
         Obstacle::NotDrained => "a drain moves only what it drains",
+        Obstacle::OutOfBounds => "self-healing leaves it alone",
+        Obstacle::ShorterRetention => "the other broker would keep the records for less time",
         Obstacle::Present => "the other broker has the partition already",
         Obstacle::Racks => "a move would leave a partition in fewer racks",
         Obstacle::NoRoom => return format!("a move would fill a disk beyond {FILL_PERCENT} %"),

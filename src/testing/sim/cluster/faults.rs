@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use super::bucket::Mood;
 use super::holes::has_unflushed_roll;
 use super::invariants::{Destruction, registration};
+use super::self_healing::events::{EVENTS, Event};
 use super::setup::{Hazard, Setup, pick, shuffled};
 use super::workloads::producers::PLAIN;
 use super::workloads::transfers::TRANSFERS;
@@ -71,6 +72,8 @@ enum Fault {
     /// Some feature levels rise.
     Raise,
     Hazard(Hazard),
+    /// Something that self-healing is for, or must heed.
+    Event(Event),
 }
 
 /// Each fault with its weight.
@@ -206,6 +209,10 @@ fn choose_kinds(setup: &Setup) -> Vec<(Fault, usize)> {
         kinds.push((Fault::Raise, 6));
     }
     kinds.extend(setup.hazard.map(|hazard| (Fault::Hazard(hazard), 12)));
+    if setup.healing.is_some() {
+        let events = EVENTS.into_iter().filter(|_| fastrand::u8(..3) > 0);
+        kinds.extend(events.map(|(event, weight)| (Fault::Event(event), weight)));
+    }
     if setup.log_dir_count > 1 {
         kinds.extend(FAULTS_OF_LOG_DIRS.into_iter().filter(|_| fastrand::u8(..5) > 0));
     } else if fastrand::u8(..4) == 0 {
@@ -298,6 +305,8 @@ impl Injector<'_> {
             Fault::Raise => levels::raise_some(self.world),
             Fault::Hazard(Hazard::LostMarker) => self.lose_marker(),
             Fault::Hazard(Hazard::DamagedOnlyCopy) => self.damage_only_copy(partition),
+            Fault::Event(Event::Destruction) if !self.may_destroy(id) => self.kill(id),
+            Fault::Event(event) => event.strike(self.world, id, partition),
         }
     }
 

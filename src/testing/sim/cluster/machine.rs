@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 
 use super::bucket::SimBucket;
 use super::process::{Process, WALL_CLOCK_START_MS};
+use super::self_healing::run_healer;
 use crate::isolation::{note, now_ms};
 use kavka_api::Broker;
 use kavka_config::KafkaConfig;
@@ -32,6 +33,9 @@ pub struct Machine {
     pub node: Option<RunningNode>,
     /// If no node runs, one is started at this time.
     pub starts_at_ms: i64,
+    /// No node starts before this time, whatever other faults say.
+    pub away_until_ms: i64,
+    pub runs_healer: bool,
     /// When its last node ended.
     pub ended_ms: i64,
     /// True if the node has a reason to end with an error, such as a full disk.
@@ -86,6 +90,8 @@ impl Machine {
             wall_offset_ms: Arc::default(),
             node: None,
             starts_at_ms: 0,
+            away_until_ms: 0,
+            runs_healer: false,
             ended_ms: 0,
             may_fail: false,
             failures: Vec::new(),
@@ -103,8 +109,15 @@ impl Machine {
             process.clock(self.wall_offset_ms.clone()),
             Arc::new(bucket.clone()),
         );
+        let healer = self.runs_healer.then(|| (self.host, clock.clone()));
         process.spawn(async move {
-            let on_built = |services| drop(shared.services.set(services));
+            let on_built = |services: Arc<Broker>| {
+                // A healer sends nothing until its broker is unfenced and elected.
+                if let Some((host, clock)) = healer {
+                    tokio::task::spawn_local(run_healer(host, services.clone(), clock));
+                }
+                drop(shared.services.set(services));
+            };
             let stop = shared.stop.notified();
             let mut life = pin!(kavka_server::run_simulated(
                 config, disk, clock, bucket, on_built, stop

@@ -9,6 +9,7 @@
 //! workloads/   the clients, each with its own topics and verdict, and an operator
 //! invariants/  judges every partition after every step of a node
 //! one_fault/   runs of their own, in which one disk or clock of one node is wrong, and no loss is excused
+//! self_healing/  runs of their own, with a healer in each broker, and brokers and disks that come and go
 //! registry/    runs of their own, with instances of the schema registry as the clients
 //! mirror/      runs of their own, with several clusters and `kavka mirror` or a backup between them
 //! ```
@@ -40,6 +41,7 @@ mod registry;
 mod replaced_brokers_test;
 mod rolls_test;
 mod scenarios_test;
+mod self_healing;
 mod setup;
 mod status_test;
 mod tiering_test;
@@ -98,12 +100,22 @@ fn simulate_with_operator(seed: u64) {
 
 fn run(mut setup: Setup, choose: fn(&Setup) -> Vec<Box<dyn Workload>>) {
     setup.timings = timings::draw(&setup);
+    let (mut world, workloads, activities) = begin(setup, choose);
+    suffer_faults(&mut world);
+    recover(&mut world, &workloads, activities);
+    conclude(&mut world, &workloads);
+}
+
+/// Starts the nodes and the clients.
+fn begin(
+    mut setup: Setup,
+    choose: fn(&Setup) -> Vec<Box<dyn Workload>>,
+) -> (World, Vec<Box<dyn Workload>>, Activities) {
     setup.has_durable_acks &= fastrand::u8(..8) > 0;
     let mut world = World::start(setup);
     for machine in world.machines.values_mut() {
         machine.slowness = (Duration::from_millis(pick(&[0, 2, 2, 10])), pick(&[0, 5, 30]));
     }
-    let has_tiers = world.setup.tiers.is_some();
     let (workloads, mut activities) = (choose(&world.setup), Activities::default());
     for topic in workloads.iter().flat_map(|workload| workload.topics()) {
         let brokers = world.setup.brokers.clone();
@@ -118,8 +130,12 @@ fn run(mut setup: Setup, choose: fn(&Setup) -> Vec<Box<dyn Workload>>) {
     for workload in &workloads {
         workload.start(&world, &mut activities);
     }
+    (world, workloads, activities)
+}
+
+fn suffer_faults(world: &mut World) {
     world.run_for(fastrand::i64(0..1500));
-    faults::inject(&mut world);
+    faults::inject(world);
     // The ISR's disks set the pace of the clients, which can fill twenty of these tiny segments in a second.
     // A replica that needs 10 ms to sync each append and each roll could never catch up with that.
     if world.setup.syncs_appends {
@@ -127,16 +143,22 @@ fn run(mut setup: Setup, choose: fn(&Setup) -> Vec<Box<dyn Workload>>) {
             machine.slowness.0 = machine.slowness.0.min(Duration::from_millis(2));
         }
     }
-    progress::await_recovery(&mut world);
-    activities.finish(&mut world);
-    workloads.iter().for_each(|workload| workload.judge(&mut world));
+}
+
+/// Ends and judges the clients, once the cluster has recovered.
+fn recover(world: &mut World, workloads: &[Box<dyn Workload>], activities: Activities) {
+    progress::await_recovery(world);
+    activities.finish(world);
+    workloads.iter().for_each(|workload| workload.judge(world));
+}
+
+fn conclude(world: &mut World, workloads: &[Box<dyn Workload>]) {
+    let has_tiers = world.setup.tiers.is_some();
     if has_tiers {
-        tiers::await_tidy_bucket(&mut world);
+        tiers::await_tidy_bucket(world);
     }
-    progress::await_equal_replicas(&mut world);
-    workloads
-        .iter()
-        .for_each(|workload| workload.conclude(&mut world));
+    progress::await_equal_replicas(world);
+    workloads.iter().for_each(|workload| workload.conclude(world));
     let step_ms = 100;
     world.run_until_none(
         "no node reports a past trouble",
@@ -145,7 +167,7 @@ fn run(mut setup: Setup, choose: fn(&Setup) -> Vec<Box<dyn Workload>>) {
     );
     if has_tiers {
         delete_topics_and_their_objects(
-            &mut world,
+            world,
             Vec::from_iter(workloads.iter().flat_map(|workload| workload.topics())),
         );
     }

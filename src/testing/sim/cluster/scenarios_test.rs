@@ -82,6 +82,7 @@ impl Scene {
             tiers: None,
             first_level: None,
             hazard: None,
+            healing: None,
         };
         change(&mut setup);
         let mut world = World::start(setup);

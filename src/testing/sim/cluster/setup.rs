@@ -114,6 +114,20 @@ pub struct Tiers {
     pub followers_skip_tiered: bool,
 }
 
+/// Each broker of a cluster that has these runs a healer.
+#[derive(Debug, Clone, Copy)]
+pub struct Healing {
+    pub delay_ms: i64,
+    /// With 0, no broker names a rack.
+    pub racks: i32,
+}
+
+impl Healing {
+    pub fn rack_of(&self, id: i32) -> Option<i32> {
+        id.checked_rem(self.racks)
+    }
+}
+
 pub enum Formatting {
     NewCluster,
     Replacement,
@@ -146,6 +160,7 @@ pub struct Setup {
     /// them later. The clients keep to the old transaction protocol.
     pub first_level: Option<i16>,
     pub hazard: Option<Hazard>,
+    pub healing: Option<Healing>,
 }
 
 /// A fault from which a cluster does not recover by itself, so that only runs with an operator have it.
@@ -182,6 +197,7 @@ impl Setup {
             tiers: None,
             first_level: None,
             hazard: None,
+            healing: None,
         }
     }
 
@@ -307,6 +323,12 @@ impl Setup {
             );
             // Only every other node compresses, so the bucket gets segments of both kinds.
             set("rsm.config.compression.enabled", &(id % 2 == 0).to_string());
+        }
+        if let Some(healing) = self.healing {
+            set("kavka.self.healing.delay.ms", &healing.delay_ms.to_string());
+            if let Some(rack) = healing.rack_of(id) {
+                set("broker.rack", &rack.to_string());
+            }
         }
         for (key, value) in own {
             set(key, &value);

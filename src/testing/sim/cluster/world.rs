@@ -2,7 +2,7 @@
 //! can strike a machine.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -56,9 +56,8 @@ impl World {
     pub fn formatted(setup: Setup, network: SimNetwork, clients_host: HostId) -> Self {
         note(format_args!("{setup:?}"));
         let bucket = SimBucket::default();
-        let machine = |id| (id, Machine::new(id, setup.config(id, id)));
-        let world = Self {
-            machines: setup.nodes().into_iter().map(machine).collect(),
+        let mut world = Self {
+            machines: BTreeMap::new(),
             guests: BTreeMap::new(),
             invariants: Rc::new(RefCell::new(Invariants::new(&setup, bucket.clone()))),
             clients: Process::new(clients_host, &network),
@@ -68,12 +67,24 @@ impl World {
             network,
             bucket,
         };
-        for machine in world.machines.values() {
-            world
-                .setup
-                .format(machine.host, &machine.disk, Formatting::NewCluster);
+        for id in BTreeSet::from_iter(world.setup.nodes()) {
+            world.add_machine(id);
         }
         world
+    }
+
+    fn add_machine(&mut self, id: HostId) {
+        let mut machine = Machine::new(id, self.setup.config(id, id));
+        machine.runs_healer = self.setup.healing.is_some() && self.setup.brokers.contains(&id);
+        self.setup.format(id, &machine.disk, Formatting::NewCluster);
+        self.machines.insert(id, machine);
+    }
+
+    /// The clients that run already do not learn of it, except as a leader.
+    pub fn add_broker(&mut self, id: HostId) {
+        note(format_args!("node {id} joins"));
+        Rc::make_mut(&mut self.setup).brokers.push(id);
+        self.add_machine(id);
     }
 
     /// The newest metadata that any node knows to be committed.
@@ -165,7 +176,7 @@ impl World {
         }
         let mut has_run = Vec::new();
         for machine in self.machines.values_mut() {
-            if machine.node.is_none() && machine.starts_at_ms <= now_ms {
+            if machine.node.is_none() && machine.starts_at_ms.max(machine.away_until_ms) <= now_ms {
                 machine.start(&self.network, &self.bucket);
             }
             if machine.run(&self.network, receivers.contains(&machine.host)) {

@@ -9,6 +9,7 @@ pub mod directories;
 mod eligible_replicas;
 mod exactly_once;
 mod handovers;
+pub mod healer;
 mod holders;
 mod latest_offset;
 mod log_matching;
@@ -56,6 +57,8 @@ pub struct Invariants {
     forgotten_topics: Vec<String>,
     /// The run has a single fault. So no client may get damaged bytes, and no clock excuses a deletion.
     pub has_one_fault: bool,
+    /// Only a run with self-healing has this.
+    pub healer: Option<healer::HealerJudge>,
 }
 
 /// The bytes that a fault can take from a disk.
@@ -134,6 +137,7 @@ impl Invariants {
             bucket,
             forgotten_topics: Vec::new(),
             has_one_fault: false,
+            healer: setup.healing.map(|_| Default::default()),
         }
     }
 
@@ -318,6 +322,9 @@ impl Invariants {
         }
         for (name, partition) in &mut self.partitions {
             partition.configs.observe(image, &name.topic);
+        }
+        if let Some(healer) = &mut self.healer {
+            healer.observe(&previous, image, machines);
         }
     }
 

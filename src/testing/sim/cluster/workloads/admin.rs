@@ -7,7 +7,7 @@ use super::super::invariants::registration;
 use super::super::setup::{Setup, TIERED_RETENTION_BYTES, pick, shuffled};
 use super::client::{Client, NO_RESPONSE, pause, text, topic_of};
 use super::producers::PLAIN;
-use crate::isolation::note;
+use crate::isolation::{note, now_ms};
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_controller::test_support::{broker_ids, create_request, reassignment, topic, with_config};
 use kavka_protocol::ErrorCode;
@@ -163,6 +163,9 @@ impl Client {
     ) -> Result<(), ErrorCode> {
         let configs = Vec::from_iter(configs.iter().map(|(key, value)| (key.as_ref(), *value)));
         note(format_args!("the configs of {:?} get {configs:?}", resource.name));
+        if let Some(healer) = &mut self.invariants.borrow_mut().healer {
+            healer.expect_configs(resource, &configs);
+        }
         let config = |(key, value): &(&str, &str)| {
             let config = AlterableConfig::default().with_name(text(key));
             match *value {
@@ -223,6 +226,9 @@ impl Client {
     /// Makes one attempt. `None` cancels a move.
     pub async fn reassign_to(&mut self, partition: &TopicPartition, target: Option<&[i32]>) {
         note(format_args!("{partition} is reassigned to {target:?}"));
+        if let Some(healer) = &mut self.invariants.borrow_mut().healer {
+            healer.expect_move(partition, target);
+        }
         let request = reassignment(&partition.topic, partition.partition, target);
         let _ = self.send_to(pick(&self.setup.brokers), 0, request).await;
     }
@@ -251,6 +257,10 @@ impl Client {
         note(format_args!(
             "node {id} is told to move {partitions:?} of {topic} to {dir}"
         ));
+        if let Some(healer) = &mut self.invariants.borrow_mut().healer {
+            healer.emptied.insert(id);
+            healer.last_cause_ms = now_ms();
+        }
         let topic = AlterReplicaLogDirTopic::default()
             .with_name(TopicName(text(topic)))
             .with_partitions(partitions);

@@ -1,0 +1,460 @@
+//! Decides in each round which moves start, and which are cancelled. Pure.
+//!
+//! A plan is kept until it is carried out, because its steps are sound only together: after half of a swap, a
+//! new plan might move the same replica back. It is dropped as soon as its tasks may not go on.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::needs::{self, Need, Standing};
+use super::watch::{Condition, Times, Watch};
+use super::{Survey, Task};
+use crate::executor::journal::Journal;
+use crate::executor::progress::left_bytes;
+use crate::executor::schedule::Schedule;
+use crate::executor::{Pace, Refusals};
+use crate::layout::{Drain, FILL_PERCENT, FULL_PERCENT, PartitionLayout};
+use crate::planner::{self, Bounds, Change, Goal, Plan, Scope};
+use kavka_concepts::TopicPartition;
+use kavka_concepts::node_report::TroubleKind;
+use kavka_concepts::self_healing::{HealingMode, HealingPurpose, HealingStage};
+
+/// A config holds 32,767 characters. The journal must fit with the moves that have just ended and those that
+/// begin, so each of these gets under half.
+const JOURNAL_CHARS_FOR_MOVES: usize = 14_000;
+/// The journal names a move's topic up to three times, and has about this much besides.
+const CHARS_OF_MOVE: usize = 330;
+
+/// The tasks of one kind share a plan. An earlier kind goes first. A relief is short, and a disk that runs
+/// full takes more replicas out of sync.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Relief,
+    Rebuild,
+    Fill,
+}
+
+/// What a plan rests on. While this stays, a new plan would be much like the last.
+#[derive(Debug, Clone, PartialEq)]
+struct Shape {
+    /// For each broker and each of its disks, the number of replicas and whether it takes more.
+    disks: Vec<(i32, Vec<(usize, bool)>)>,
+    tasks: BTreeSet<Task>,
+    mode: HealingMode,
+}
+
+/// The last plan of a kind.
+#[derive(Debug)]
+struct Attempt {
+    shape: Shape,
+    at: Duration,
+    /// What is said of each task while no move for it runs.
+    outcomes: BTreeMap<Task, Standing>,
+}
+
+/// The plan that is being carried out.
+#[derive(Debug)]
+struct Course {
+    kind: Kind,
+    tasks: BTreeSet<Task>,
+    waiting: Vec<Change>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Decider {
+    watch: Watch,
+    course: Option<Course>,
+    attempts: BTreeMap<Kind, Attempt>,
+    /// The tasks that have moves, whether these run or wait.
+    active: BTreeSet<Task>,
+    /// The brokers whose fill was interrupted.
+    unfinished: BTreeSet<i32>,
+    /// The last result of `needs::underfilled`, with the shape and the time of its survey.
+    underfilled: Option<(Shape, Duration, BTreeSet<i32>)>,
+    /// The partitions that were ours to change after the last round.
+    ours: BTreeSet<TopicPartition>,
+}
+
+#[derive(Debug)]
+pub(super) struct Decision<'a> {
+    pub(super) starting: Vec<Change>,
+    pub(super) cancelling: Vec<&'a PartitionLayout>,
+    pub(super) needs: Vec<Need>,
+}
+
+impl Kind {
+    fn of((purpose, _): &Task) -> Self {
+        match purpose {
+            HealingPurpose::RelieveDisk => Self::Relief,
+            HealingPurpose::RebuildBroker | HealingPurpose::RebuildDisk => Self::Rebuild,
+            HealingPurpose::Fill => Self::Fill,
+        }
+    }
+}
+
+impl Shape {
+    fn of(survey: &Survey, tasks: BTreeSet<Task>) -> Self {
+        let disks = survey.layout.brokers.iter().map(|broker| {
+            let disks = broker.disks.iter().map(|it| (it.replica_count, it.is_open()));
+            (broker.id, disks.collect())
+        });
+        Self {
+            disks: disks.collect(),
+            tasks,
+            mode: survey.orders.mode,
+        }
+    }
+}
+
+impl Decider {
+    pub(super) fn now(&self) -> Duration {
+        self.watch.now
+    }
+
+    pub(super) fn tasks(&self) -> &BTreeSet<Task> {
+        &self.active
+    }
+
+    /// Takes up the tasks of the stored journal.
+    pub(super) fn resume(&mut self, tasks: &BTreeSet<Task>) {
+        for task @ (purpose, id) in &(tasks - &self.active) {
+            match purpose {
+                HealingPurpose::RebuildBroker => self.watch.count_as_old(Condition::Dead(*id)),
+                HealingPurpose::Fill => drop(self.unfinished.insert(*id)),
+                HealingPurpose::RebuildDisk | HealingPurpose::RelieveDisk => {}
+            }
+            self.active.insert(*task);
+        }
+    }
+
+    /// `passed` is the time since the last survey, and `refusals` are those of the moves that were started
+    /// then. `journal` still has the moves that have ended since.
+    pub(super) fn decide<'a>(
+        &mut self,
+        survey: &'a Survey,
+        passed: Duration,
+        journal: &Journal,
+        refusals: Refusals,
+    ) -> Decision<'a> {
+        let (layout, mut journal) = (&survey.layout, journal.clone());
+        self.ours.extend(journal.started.keys().cloned());
+        journal.forget_finished(layout);
+        self.watch.observe(survey, passed, &journal, &self.ours);
+        self.note_refusals(refusals);
+        let running = journal.running(layout);
+        let can_end = |it: &&PartitionLayout| {
+            it.leader.is_some() && !self.watch.holds(&Condition::Stuck(it.name.clone()))
+        };
+        let is_busy = running.iter().any(can_end);
+        self.end_tasks(survey, &running);
+        let to_fill = self.brokers_to_fill(survey, is_busy);
+        let mut needs = needs::find(survey, &self.watch, &to_fill);
+        self.drop_course_unless_sound(survey, &needs);
+        if survey.orders.mode == HealingMode::Off {
+            needs.clear();
+        }
+        for kind in [Kind::Relief, Kind::Rebuild, Kind::Fill] {
+            self.consider(kind, survey, &mut needs, is_busy);
+        }
+        self.show_progress(&running, &mut needs);
+        let starting = self.take_next(survey, &running, is_busy);
+        let names = running
+            .iter()
+            .map(|it| &it.name)
+            .chain(starting.iter().map(|it| &it.partition));
+        self.ours = names.cloned().collect();
+        let cancelling = running
+            .into_iter()
+            .filter(|it| self.is_to_cancel(survey, it))
+            .collect();
+        Decision {
+            starting,
+            cancelling,
+            needs,
+        }
+    }
+
+    fn note_refusals(&mut self, refusals: Refusals) {
+        let Some((name, reason)) = refusals.first_key_value() else {
+            return;
+        };
+        let outcomes = self.attempts.values_mut().flat_map(|it| &mut it.outcomes);
+        for (_, outcome) in outcomes.filter(|(task, _)| self.active.contains(task)) {
+            *outcome = Standing::waiting(format!("The cluster has refused to move {name}: {reason}"));
+        }
+    }
+
+    fn waiting(&self) -> &[Change] {
+        self.course.as_ref().map_or(&[], |it| &it.waiting)
+    }
+
+    fn end_tasks(&mut self, survey: &Survey, running: &[&PartitionLayout]) {
+        self.course.take_if(|it| it.waiting.is_empty());
+        for task @ (purpose, id) in self.active.clone() {
+            if amount(task, self.waiting(), running).0 == 0 {
+                self.active.remove(&task);
+                if purpose != HealingPurpose::Fill || !self.unfinished.contains(&id) {
+                    self.watch.end_turn(id, Times::of(&survey.orders));
+                }
+            }
+        }
+    }
+
+    /// The search needs a plan, so its result is kept while moves run or the cluster stays as it is.
+    fn brokers_to_fill(&mut self, survey: &Survey, is_busy: bool) -> BTreeSet<i32> {
+        let unfinished = self.unfinished.iter().map(|id| (HealingPurpose::Fill, *id));
+        let (shape, now) = (Shape::of(survey, unfinished.collect()), self.now());
+        if let Some((then, at, found)) = &self.underfilled
+            && (is_busy || self.course.is_some() || (*then == shape && now - *at < survey.orders.delay))
+        {
+            return found & &survey.layout.live_brokers();
+        }
+        let found = needs::underfilled(survey, &self.unfinished);
+        // While a broker is down, a plan leaves its partitions alone, and so cannot tell what is missing.
+        if !is_busy && survey.layout.brokers.iter().all(|it| it.is_live) {
+            self.unfinished.retain(|id| found.contains(id));
+        }
+        self.underfilled = Some((shape, now, found.clone()));
+        found
+    }
+
+    fn drop_course_unless_sound(&mut self, survey: &Survey, needs: &[Need]) {
+        let Some(course) = &self.course else { return };
+        let ready = ready_tasks(needs, course.kind);
+        let are_tasks_sound = match course.kind {
+            // A relief goes on below the mark at which it began.
+            Kind::Relief => true,
+            Kind::Rebuild => ready == course.tasks,
+            Kind::Fill => ready.is_superset(&course.tasks),
+        };
+        let mut moves = course.waiting.iter().flat_map(|it| &it.moves);
+        let orders = &survey.orders;
+        let meets_maintenance = moves.any(|it| {
+            [it.from.broker, it.to.broker]
+                .iter()
+                .any(|id| orders.in_maintenance.contains(id))
+        });
+        if !are_tasks_sound
+            || meets_maintenance
+            || orders.mode != HealingMode::On
+            || !self.watch.holds(&Condition::Calm)
+        {
+            self.drop_course();
+        }
+    }
+
+    fn drop_course(&mut self) {
+        if let Some(course) = self.course.take() {
+            self.attempts.remove(&course.kind);
+            if course.kind == Kind::Fill {
+                self.unfinished.extend(course.tasks.iter().map(|(_, id)| *id));
+            }
+        }
+    }
+
+    /// Plans for the tasks of this kind that are ready, and gives them the standing that follows from that.
+    fn consider(&mut self, kind: Kind, survey: &Survey, needs: &mut [Need], is_busy: bool) {
+        let tasks = ready_tasks(needs, kind);
+        if tasks.is_empty() {
+            return;
+        }
+        let must_wait =
+            self.course.as_ref().is_some_and(|it| it.kind <= kind) || (kind == Kind::Fill && is_busy);
+        let shape = Shape::of(survey, tasks);
+        let settling = Times::of(&survey.orders).settling;
+        let is_recent = |it: &Attempt| it.shape == shape && self.watch.now - it.at < settling;
+        if !must_wait && !self.attempts.get(&kind).is_some_and(is_recent) {
+            self.attempt(kind, survey, shape.clone());
+        }
+        for need in needs.iter_mut().filter(|it| shape.tasks.contains(&it.task)) {
+            let outcome = self
+                .attempts
+                .get(&kind)
+                .and_then(|it| it.outcomes.get(&need.task));
+            need.standing = match outcome {
+                Some(outcome) if !must_wait || *outcome != Standing::READY => outcome.clone(),
+                _ => Standing::waiting("Its other moves come first."),
+            };
+        }
+    }
+
+    fn attempt(&mut self, kind: Kind, survey: &Survey, shape: Shape) {
+        let mut plan = self.plan(kind, survey, &shape.tasks);
+        let (mut outcomes, mut tasks) = (BTreeMap::new(), BTreeSet::new());
+        for &task in &shape.tasks {
+            let outcome = match amount(task, &plan.changes, &[]) {
+                (0, _) => Standing::waiting(lack_of_moves(kind, &plan)),
+                (partitions, bytes) if survey.orders.mode == HealingMode::DryRun => {
+                    Standing::Known(HealingStage::Proposed { partitions, bytes })
+                }
+                _ => {
+                    tasks.insert(task);
+                    Standing::READY
+                }
+            };
+            outcomes.insert(task, outcome);
+        }
+        if !tasks.is_empty() {
+            self.drop_course();
+            // The partitions that are nearest to an outage go first.
+            let in_sync = |it: &Change| survey.layout.partition(&it.partition).map(|it| it.isr.len());
+            plan.changes.sort_by_cached_key(in_sync);
+            self.unfinished
+                .retain(|id| !tasks.contains(&(HealingPurpose::Fill, *id)));
+            self.active.extend(tasks);
+            let (tasks, waiting) = (shape.tasks.clone(), plan.changes);
+            self.course = Some(Course { kind, tasks, waiting });
+        }
+        let at = self.now();
+        self.attempts.insert(kind, Attempt { shape, at, outcomes });
+    }
+
+    fn plan(&self, kind: Kind, survey: &Survey, tasks: &BTreeSet<Task>) -> Plan {
+        let layout = &survey.layout;
+        let ids = |purpose| BTreeSet::from_iter(tasks.iter().filter(|it| it.0 == purpose).map(|it| it.1));
+        let drain = Drain {
+            brokers: ids(HealingPurpose::RebuildBroker),
+            failed: ids(HealingPurpose::RebuildDisk),
+            ..Drain::default()
+        };
+        let mut bounds = Bounds {
+            scope: Scope::Rebuild,
+            idle_brokers: survey.orders.in_maintenance.clone(),
+            held: held(survey, kind),
+        };
+        match kind {
+            Kind::Rebuild => {}
+            Kind::Relief => bounds.scope = Scope::FullDisks(ids(HealingPurpose::RelieveDisk)),
+            Kind::Fill => {
+                let filled = ids(HealingPurpose::Fill);
+                // The other brokers that have too little must still rest.
+                let found = self.underfilled.iter().flat_map(|(.., found)| found);
+                bounds
+                    .idle_brokers
+                    .extend(found.filter(|id| !filled.contains(id)));
+                bounds.scope = Scope::Around(filled);
+            }
+        }
+        planner::plan_within(layout, &needs::wishes(drain), &bounds)
+    }
+
+    fn show_progress(&self, running: &[&PartitionLayout], needs: &mut Vec<Need>) {
+        for &task in &self.active {
+            let (partitions, bytes) = amount(task, self.waiting(), running);
+            if partitions > 0 {
+                needs.retain(|it| it.task != task);
+                let standing = Standing::Known(HealingStage::Running { partitions, bytes });
+                needs.push(Need { task, standing });
+            }
+        }
+        needs.sort_unstable_by_key(|it| it.task);
+    }
+
+    fn take_next(&mut self, survey: &Survey, running: &[&PartitionLayout], is_busy: bool) -> Vec<Change> {
+        let Some(course) = &mut self.course else {
+            return Vec::new();
+        };
+        let chars = |name: &TopicPartition| CHARS_OF_MOVE + 3 * name.topic.len();
+        let taken: usize = running.iter().map(|it| chars(&it.name)).sum();
+        let largest = course.waiting.iter().map(|it| chars(&it.partition)).max();
+        let pace = Pace {
+            starts_max: JOURNAL_CHARS_FOR_MOVES.saturating_sub(taken) / largest.unwrap_or(1),
+            fill_percent_max: FULL_PERCENT,
+            ..Pace::DEFAULT
+        };
+        let held = held(survey, course.kind);
+        let free = course.waiting.iter().filter(|it| !held.contains(&it.partition));
+        let mut schedule = Schedule::new(free.collect(), pace);
+        let starting = Vec::from_iter(schedule.take_next(&survey.layout, is_busy).into_iter().cloned());
+        course.waiting = schedule.waiting().cloned().collect();
+        if starting.is_empty() && !is_busy {
+            // What is left has no room any more.
+            course.waiting.clear();
+        }
+        starting
+    }
+
+    /// A cancellation deletes the new replicas. It is not safe if one of them is in sync and an old one is not.
+    fn is_to_cancel(&self, survey: &Survey, partition: &PartitionLayout) -> bool {
+        let stuck = Condition::Stuck(partition.name.clone());
+        let is_stuck = self
+            .watch
+            .time_left(&stuck, Times::of(&survey.orders).settling)
+            .is_zero();
+        let is_in_sync = |id: i32| partition.isr.contains(&id);
+        let mut old = partition
+            .all_replicas()
+            .filter(|it| !partition.adding.contains(&it.broker));
+        let is_safe =
+            !partition.adding.iter().any(|id| is_in_sync(*id)) || old.all(|it| is_in_sync(it.broker));
+        is_safe && (is_stuck || survey.orders.mode != HealingMode::On)
+    }
+}
+
+fn ready_tasks(needs: &[Need], kind: Kind) -> BTreeSet<Task> {
+    let ready = needs.iter().filter(|it| it.standing == Standing::READY);
+    ready
+        .map(|it| it.task)
+        .filter(|it| Kind::of(it) == kind)
+        .collect()
+}
+
+/// The partitions to leave alone. If a broker's replica is damaged, any other may be the last sound one. A
+/// fill does not add to the work of a partition that has a replica out of sync.
+fn held(survey: &Survey, kind: Kind) -> BTreeSet<TopicPartition> {
+    let mut held = BTreeSet::new();
+    for trouble in survey.reports.values().flat_map(|it| &it.troubles) {
+        if let TroubleKind::DamagedRange {
+            partition,
+            is_in_store: None | Some(false),
+            ..
+        } = &trouble.kind
+        {
+            held.insert(partition.into());
+        }
+    }
+    if kind == Kind::Fill {
+        let lagging = survey
+            .layout
+            .partitions
+            .iter()
+            .filter(|it| it.isr.len() < it.replicas.len());
+        held.extend(lagging.map(|it| it.name.clone()));
+    }
+    held
+}
+
+/// How many partitions, and how many of their bytes, are left to move for the task.
+fn amount((purpose, id): Task, waiting: &[Change], running: &[&PartitionLayout]) -> (usize, u64) {
+    let is_fill = purpose == HealingPurpose::Fill;
+    let is_part = |change: &&Change| {
+        let mut moves = change.moves.iter();
+        moves.any(|it| it.from.broker == id || (is_fill && it.to.broker == id))
+    };
+    let is_running_part = |it: &&&PartitionLayout| {
+        let changes_disk = it
+            .replicas
+            .iter()
+            .any(|it| it.broker == id && it.future.is_some());
+        changes_disk || it.removing.iter().any(|it| it.broker == id) || (is_fill && it.adding.contains(&id))
+    };
+    let waiting = waiting.iter().filter(is_part).map(Change::bytes_to_copy);
+    let sizes = waiting.chain(running.iter().filter(is_running_part).map(|it| left_bytes(it)));
+    sizes.fold((0, 0), |(count, sum), bytes| {
+        (count + 1, bytes.saturating_add(sum))
+    })
+}
+
+fn lack_of_moves(kind: Kind, plan: &Plan) -> String {
+    let mut unmet = plan.unmet.iter().filter(|it| it.goal == Goal::Drain);
+    match (kind, unmet.next()) {
+        (Kind::Rebuild, Some(first)) => match unmet.count() {
+            0 => first.explanation.clone(),
+            more => format!("{} {more} more cannot move either.", first.explanation),
+        },
+        (Kind::Relief, _) => format!(
+            "None of its replicas may move to a disk that stays below {FILL_PERCENT} %, or the broker is cordoned."
+        ),
+        _ => "None of the replicas in question may move now.".to_owned(),
+    }
+}

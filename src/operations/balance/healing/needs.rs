@@ -1,0 +1,191 @@
+//! Finds the tasks that the cluster needs, and says when each may begin or why it may not. Pure.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::watch::{self, Condition, Times, Watch};
+use super::{Survey, Task};
+use crate::MIN_DIFFERENCE_BYTES;
+use crate::layout::{Broker, Disk, Drain, Layout, PartitionLayout};
+use crate::planner::{self, Bounds, Wishes};
+use kavka_concepts::self_healing::{HealingPurpose, HealingStage, HealingTask};
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Need {
+    pub(super) task: Task,
+    pub(super) standing: Standing,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Standing {
+    /// It may begin after this time, which is zero if it may begin now.
+    DueIn(Duration),
+    Known(HealingStage),
+}
+
+impl Standing {
+    pub(super) const READY: Self = Self::DueIn(Duration::ZERO);
+
+    pub(super) fn waiting(reason: impl Into<String>) -> Self {
+        let reason = reason.into();
+        Self::Known(HealingStage::Waiting { reason })
+    }
+}
+
+impl Need {
+    pub(super) fn into_task(self, now_ms: i64) -> HealingTask {
+        let (purpose, broker) = self.task;
+        let stage = match self.standing {
+            Standing::Known(stage) => stage,
+            Standing::DueIn(time) => HealingStage::Due {
+                at_ms: now_ms.saturating_add(i64::try_from(time.as_millis()).unwrap_or(i64::MAX)),
+            },
+        };
+        HealingTask {
+            purpose,
+            broker,
+            stage,
+        }
+    }
+}
+
+pub(super) fn wishes(drain: Drain) -> Wishes {
+    Wishes {
+        drain,
+        min_difference_bytes: MIN_DIFFERENCE_BYTES,
+    }
+}
+
+/// `to_fill` has the brokers that [`underfilled`] has found.
+pub(super) fn find(survey: &Survey, watch: &Watch, to_fill: &BTreeSet<i32>) -> Vec<Need> {
+    let (layout, times) = (&survey.layout, Times::of(&survey.orders));
+    let mut found = Vec::new();
+    let mut add = |purpose, id, time_left: Result<Duration, String>| {
+        let standing = match (&watch.obstacle, time_left) {
+            _ if survey.orders.in_maintenance.contains(&id) => Standing::waiting("It is in maintenance."),
+            (Some(obstacle), _) => Standing::waiting(obstacle),
+            (None, Err(reason)) => Standing::waiting(reason),
+            (None, Ok(time)) => Standing::DueIn(time.max(watch.time_left(&Condition::Calm, times.settling))),
+        };
+        found.push(Need {
+            task: (purpose, id),
+            standing,
+        });
+    };
+    for id in watch::down_brokers(survey) {
+        let time_left = watch.time_left(&Condition::Dead(id), times.delay);
+        add(
+            HealingPurpose::RebuildBroker,
+            id,
+            check_other_brokers(layout, id).map(|()| time_left),
+        );
+    }
+    for id in watch::with_failed_disks(layout) {
+        let time_left = watch.time_left(&Condition::DiskFailed(id), times.settling);
+        add(
+            HealingPurpose::RebuildDisk,
+            id,
+            check_other_brokers(layout, id).map(|()| time_left),
+        );
+    }
+    for broker in layout.brokers.iter().filter(|it| watch::has_full_disk(it)) {
+        // Replicas that have left a disk take their space until they are deleted.
+        let time = times.settling.saturating_add(survey.orders.deletion_delay);
+        add(
+            HealingPurpose::RelieveDisk,
+            broker.id,
+            Ok(watch.time_left(&Condition::DiskFull(broker.id), time)),
+        );
+    }
+    for &id in to_fill {
+        let time_left = time_until_steady(survey, watch).map(|time| time.max(watch.rest_left(id, times)));
+        add(HealingPurpose::Fill, id, time_left);
+    }
+    found
+}
+
+/// Fails if none of the broker's offline replicas has another broker to go to, so that nobody counts on a
+/// rebuild that will not come.
+fn check_other_brokers(layout: &Layout, id: i32) -> Result<(), String> {
+    let open = Vec::from_iter(layout.brokers.iter().filter(|it| is_open(it)));
+    let can_go = |partition: &PartitionLayout| {
+        let lacks = |broker: &&Broker| partition.replicas.iter().all(|it| it.broker != broker.id);
+        let is_offline_here = partition
+            .replicas
+            .iter()
+            .any(|it| it.broker == id && it.is_offline);
+        (is_offline_here && open.iter().any(lacks)) || partition.removing.iter().any(|it| it.broker == id)
+    };
+    match layout.partitions.iter().any(can_go) {
+        true => Ok(()),
+        false => Err(
+            "There is nowhere to move them: each broker that takes replicas has these partitions \
+                      already. Bring it back, or add a broker."
+                .to_owned(),
+        ),
+    }
+}
+
+fn is_open(broker: &Broker) -> bool {
+    broker.disks.iter().any(Disk::is_open)
+}
+
+/// A fill is never urgent, and one that is planned during a rolling restart would come out uneven. It does
+/// not wait for a broker that is in maintenance or past its delay, because that could take for ever.
+fn time_until_steady(survey: &Survey, watch: &Watch) -> Result<Duration, String> {
+    let (times, mut longest) = (Times::of(&survey.orders), Duration::ZERO);
+    let brokers = survey.layout.brokers.iter();
+    for broker in brokers.filter(|it| !survey.orders.in_maintenance.contains(&it.id)) {
+        if broker.is_live {
+            longest = longest.max(watch.time_left(&Condition::Up(broker.id), times.settling));
+        } else if !watch
+            .time_left(&Condition::Dead(broker.id), times.delay)
+            .is_zero()
+        {
+            return Err(format!("Broker {} is down or does not answer.", broker.id));
+        }
+    }
+    Ok(longest)
+}
+
+/// The brokers that have under three quarters of the replicas that a balance would give them, or a disk with
+/// under a quarter of its bytes. Smaller differences are left alone, since a person may have made them. The
+/// brokers whose fill is `unfinished` count as long as they would gain anything.
+pub(super) fn underfilled(survey: &Survey, unfinished: &BTreeSet<i32>) -> BTreeSet<i32> {
+    let layout = &survey.layout;
+    let has_few = |now: usize, due: usize| now * 4 < due * 3;
+    let is_nearly_empty = |now: u64, due: u64| now < due / 4;
+    // A plan takes seconds in a large cluster, so none is made unless some broker or disk is far behind.
+    let open = || layout.brokers.iter().filter(|it| is_open(it));
+    let counts = || open().map(|it| it.disks.iter().map(|disk| disk.replica_count).sum::<usize>());
+    let has_uneven_disks = |broker: &Broker| {
+        let sizes = || {
+            broker
+                .disks
+                .iter()
+                .filter(|it| it.is_open())
+                .map(|it| it.replica_bytes)
+        };
+        is_nearly_empty(sizes().min().unwrap_or(0), sizes().max().unwrap_or(0))
+    };
+    let is_uneven = has_few(counts().min().unwrap_or(0), counts().max().unwrap_or(0));
+    if !is_uneven && !open().any(has_uneven_disks) && unfinished.is_empty() {
+        return BTreeSet::new();
+    }
+    let plan = planner::plan_within(layout, &wishes(Drain::default()), &Bounds::default());
+    let mut found = BTreeSet::new();
+    for ((broker, [before, after]), disks) in layout.brokers.iter().zip(&plan.loads).zip(&plan.disk_bytes) {
+        let mut disks = disks.iter().filter(|_| broker.disks.len() > 1);
+        let is_underfilled = match unfinished.contains(&broker.id) {
+            true => before.replicas < after.replicas || disks.any(|[now, due]| now < due),
+            false => {
+                has_few(before.replicas, after.replicas)
+                    || disks.any(|[now, due]| is_nearly_empty(*now, *due))
+            }
+        };
+        if is_underfilled {
+            found.insert(broker.id);
+        }
+    }
+    found
+}

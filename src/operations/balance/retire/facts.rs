@@ -1,0 +1,154 @@
+//! Asks a cluster what one node still is to it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::try_join;
+use tokio::time::Instant;
+
+use super::plan::{Facts, HeldPartition, Vote};
+use crate::survey;
+use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata};
+use kavka_concepts::node_report::TroubleKind;
+use kavka_concepts::{ConfigResource, TopicPartition};
+
+/// Each node fetches the metadata log about twice a second, and finds a new leader within this time.
+pub(super) const SILENCE: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
+/// No ACL names this topic, so a user who may describe it has a permission for all topics.
+const ANY_TOPIC: &str = "any-topic.kavka-retire";
+
+pub(super) async fn gather(cluster: &Cluster, node: i32) -> ClusterResult<Facts> {
+    let (is_running, (vote, mut nodes)) = try_join(is_running(cluster, node), vote_of(cluster, node)).await?;
+    cluster.settle().await;
+    let metadata = cluster.metadata(None).await?;
+    // The bootstrap server may be the node itself, whose metadata goes stale while it stops.
+    cluster.keep_to_listed_nodes();
+    let unfenced = BTreeSet::from_iter(metadata.brokers.iter().map(|broker| broker.id));
+    if unfenced.contains(&node) && !is_running {
+        return Err(ClusterError::Unanswered(format!(
+            "Broker {node} is silent, but the controller has not fenced it yet."
+        )));
+    }
+    let partitions = held_partitions(cluster, &metadata, node).await;
+    let registrations = cluster.registrations_with_fenced().await?;
+    let mut registered = BTreeSet::from_iter(registrations.nodes.iter().map(|it| it.node.id));
+    // Kafka 3.9 lists no fenced broker, so any other replica may be on one.
+    if !registrations.includes_fenced {
+        let replicas = partitions.iter().flat_map(|it| &it.replicas);
+        registered.extend(replicas.filter(|id| **id != node));
+    }
+    nodes.extend(&registered);
+    let (_, report) = cluster.describe_quorum_with_report().await?;
+    Ok(Facts {
+        node,
+        is_running,
+        has_auto_join: vote.is_some() && has_auto_join(cluster, &metadata, node).await,
+        vote,
+        partitions,
+        unfenced,
+        registered,
+        nodes,
+        may_hold_hidden_topics: false,
+        // The same release has brought both.
+        controller_clears_configs: report.is_some_and(|report| report.knows_maintenance),
+    })
+}
+
+/// Only a running broker shows its replicas of the topics that the user may not describe.
+pub(super) async fn may_hold_hidden_topics(cluster: &Cluster, facts: &Facts) -> ClusterResult<bool> {
+    let is_dead_broker = facts.is_broker() && !facts.unfenced.contains(&facts.node);
+    Ok(is_dead_broker && !cluster.hidden_among(&[ANY_TOPIC]).await?.is_empty())
+}
+
+/// Watches the node's fetches of the metadata log, which show life in either role, and also while it is fenced.
+async fn is_running(cluster: &Cluster, node: i32) -> ClusterResult<bool> {
+    // The leader's epoch, and its time and ours when it was first asked.
+    let mut watch: Option<(i32, i64, Instant)> = None;
+    loop {
+        let quorum = cluster.describe_quorum().await?;
+        let (now_ms, log) = (quorum.leader()?.last_fetch_timestamp, &quorum.partition);
+        // A new leader has another clock, and knows nothing of earlier fetches.
+        watch.take_if(|(epoch, ..)| *epoch != log.leader_epoch);
+        let (_, began_ms, began) = *watch.get_or_insert_with(|| (log.leader_epoch, now_ms, Instant::now()));
+        let replicas = log.current_voters.iter().chain(&log.observers);
+        let own = replicas.filter(|replica| replica.replica_id.0 == node);
+        let silence = match own.map(|replica| replica.last_fetch_timestamp).max() {
+            Some(fetch_ms) if fetch_ms > began_ms => return Ok(true),
+            Some(fetch_ms @ 0..) => Duration::from_millis(now_ms.abs_diff(fetch_ms)),
+            _ => Duration::ZERO,
+        };
+        if silence.max(began.elapsed()) >= SILENCE {
+            return Ok(false);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// The node's place in the quorum, and the ids of all voters.
+async fn vote_of(cluster: &Cluster, node: i32) -> ClusterResult<(Option<Vote>, BTreeSet<i32>)> {
+    let voters = cluster.describe_quorum().await?.partition.current_voters;
+    let ids = BTreeSet::from_iter(voters.iter().map(|voter| voter.replica_id.0));
+    let Some(own) = voters.iter().find(|voter| voter.replica_id.0 == node) else {
+        return Ok((None, ids));
+    };
+    let in_sync = cluster.watch_voters(node).await?.in_sync;
+    let others = ids.iter().copied().filter(|id| *id != node);
+    let vote = Vote {
+        is_static: own.replica_directory_id.is_nil(),
+        others_down: others.clone().filter(|id| !in_sync.contains(id)).collect(),
+        others: others.collect(),
+    };
+    Ok((Some(vote), ids))
+}
+
+/// Only a broker can be asked. Of any other controller, the run learns it by trying.
+async fn has_auto_join(cluster: &Cluster, metadata: &Metadata, node: i32) -> bool {
+    let Some(broker) = metadata.brokers.iter().find(|broker| broker.id == node) else {
+        return false;
+    };
+    let broker = cluster
+        .with_timeouts(SILENCE, SILENCE)
+        .only_at(broker.address.clone());
+    let resources = [ConfigResource::broker(node)];
+    let described = broker.describe_configs(&resources, Some(&[AUTO_JOIN])).await;
+    let mut entries = described.unwrap_or_default().into_values().flatten().flatten();
+    entries.any(|entry| entry.value.as_deref() == Some("true"))
+}
+
+async fn held_partitions(cluster: &Cluster, metadata: &Metadata, node: i32) -> Vec<HeldPartition> {
+    let mut partitions = Vec::new();
+    for (topic, described) in metadata.known_topics() {
+        for state in described
+            .partitions
+            .iter()
+            .filter(|it| it.replicas.contains(&node))
+        {
+            partitions.push(HeldPartition {
+                name: TopicPartition::new(topic, state.index),
+                has_leader: state.leader.is_some(),
+                replicas: state.replicas.clone(),
+                in_sync: state.isr.clone(),
+                damaged: Vec::new(),
+            });
+        }
+    }
+    if partitions.is_empty() {
+        return partitions;
+    }
+    for (id, report) in survey::reports(cluster).await {
+        for trouble in report.troubles {
+            if let TroubleKind::DamagedRange {
+                partition,
+                is_in_store: None | Some(false),
+                ..
+            } = &trouble.kind
+                && let Ok(position) = partitions.binary_search_by(|it| it.name.cmp(&partition.into()))
+            {
+                partitions[position].damaged.push(id);
+            }
+        }
+    }
+    partitions
+}

@@ -1,0 +1,143 @@
+//! What self-healing is for, or must heed. These strike among the other faults, but most do not end by
+//! themselves.
+
+use super::super::machine::NEVER;
+use super::super::setup::pick;
+use super::super::workloads::admin::UNSET;
+use super::super::world::World;
+use super::{BROKERS_MAX, note_cause, settings};
+use crate::isolation::{note, now_ms};
+use kavka_cluster_client::admin::configs::{
+    FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, LOG_DIR_RATE,
+};
+use kavka_concepts::maintenance::MAINTENANCE_BROKERS;
+use kavka_concepts::self_healing::SELF_HEALING;
+use kavka_concepts::{ConfigResource, TopicPartition};
+use kavka_io::sim_network::HostId;
+
+pub const CORDONED: &str = "cordoned.log.dirs";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Event {
+    /// A broker is destroyed with its disks.
+    Destruction,
+    /// A broker stays away for about the delay, or much longer, and returns with its data.
+    Absence,
+    AbsentRack,
+    Join,
+    FailedDisk,
+    /// A disk has little room from now on, or has enough again.
+    SmallDisk,
+    Switch,
+    Maintenance,
+    Cordon,
+    Throttle,
+}
+
+/// Each event with its weight.
+pub const EVENTS: [(Event, usize); 10] = [
+    (Event::Destruction, 4),
+    (Event::Absence, 4),
+    (Event::AbsentRack, 2),
+    (Event::Join, 4),
+    (Event::FailedDisk, 3),
+    (Event::SmallDisk, 3),
+    (Event::Switch, 6),
+    (Event::Maintenance, 3),
+    (Event::Cordon, 3),
+    (Event::Throttle, 5),
+];
+
+impl Event {
+    pub fn strike(self, world: &mut World, id: HostId, partition: TopicPartition) {
+        let (setup, cluster) = (world.setup.clone(), ConfigResource::broker_default());
+        let healing = setup.healing.unwrap();
+        if !setup.brokers.contains(&id) {
+            return;
+        }
+        note_cause(world);
+        let gone = world.machines.values().filter(|it| it.away_until_ms == NEVER);
+        // Self-healing needs the quorum, and with many brokers gone it would only wait.
+        let may_go = !setup.voters.contains(&id) && gone.count() < pick(&[1, 1, 1, 2]);
+        let until_ms = now_ms() + healing.delay_ms * pick(&[1, 2, 3, 4, 6]) / 2 + fastrand::i64(0..1500);
+        match self {
+            Self::Destruction if may_go => {
+                world.replace_disk(id);
+                send_away(world, id, NEVER);
+            }
+            Self::Absence if may_go && fastrand::u8(..3) == 0 => send_away(world, id, NEVER),
+            Self::Destruction | Self::Absence => send_away(world, id, until_ms),
+            Self::AbsentRack if healing.racks > 0 => {
+                let rack =
+                    || (setup.brokers.iter()).filter(|it| healing.rack_of(**it) == healing.rack_of(id));
+                let may_go = may_go && rack().all(|it| !setup.voters.contains(it)) && fastrand::u8(..3) == 0;
+                rack().for_each(|it| send_away(world, *it, if may_go { NEVER } else { until_ms }));
+            }
+            // One id is left for the end of the run.
+            Self::Join if setup.brokers.len() < BROKERS_MAX - 1 => join(world),
+            Self::FailedDisk if setup.log_dir_count > 1 && world.machines[&id].broken_dirs.is_empty() => {
+                let (machine, dir) = (world.machine(id), pick(setup.log_dirs()));
+                note(format_args!("node {id}: {dir} fails for good"));
+                machine.broken_dirs.insert(dir.into(), fastrand::bool());
+                machine.may_fail = true;
+            }
+            Self::SmallDisk => {
+                let (machine, room) = (world.machine(id), pick(&[None, Some(2000), Some(5000)]));
+                note(format_args!("the disk of node {id} has room for {room:?} bytes"));
+                machine
+                    .disk
+                    .set_capacity(room.map(|room| machine.disk.used() + room));
+                machine.may_fail = true;
+            }
+            Self::Switch => ask(world, cluster, SELF_HEALING, pick(&settings(3))),
+            Self::Maintenance => ask(
+                world,
+                cluster,
+                MAINTENANCE_BROKERS,
+                pick(&[&id.to_string(), UNSET]),
+            ),
+            Self::Cordon => {
+                let dirs = pick(&["*", pick(setup.log_dirs()), UNSET]);
+                ask(world, ConfigResource::broker(id), CORDONED, dirs);
+            }
+            Self::Throttle if fastrand::bool() => {
+                let key = pick(&[LEADER_RATE, FOLLOWER_RATE, LOG_DIR_RATE]);
+                let resource = pick(&[&cluster, &cluster, &ConfigResource::broker(id)]).clone();
+                ask(world, resource, key, pick(&["20000", "50000", UNSET]));
+            }
+            Self::Throttle => {
+                // The healer could not tell an entry that names a real broker from its own.
+                let (key, list) = (
+                    pick(&[LEADER_REPLICAS, FOLLOWER_REPLICAS]),
+                    pick(&["*", "0:99", UNSET]),
+                );
+                ask(world, ConfigResource::topic(&partition.topic), key, list);
+            }
+            Self::AbsentRack | Self::Join | Self::FailedDisk => {}
+        }
+    }
+}
+
+pub fn join(world: &mut World) {
+    world.add_broker(world.setup.brokers.len() as i32 + 1);
+}
+
+fn send_away(world: &mut World, id: HostId, until_ms: i64) {
+    match until_ms {
+        NEVER => note(format_args!("node {id} is gone for good")),
+        _ => note(format_args!("node {id} is away until {until_ms} ms")),
+    }
+    if fastrand::bool() {
+        world.network.power_off(id);
+    }
+    world.kill(id);
+    world.restart_after(id, 0);
+    let machine = world.machine(id);
+    machine.away_until_ms = machine.away_until_ms.max(until_ms);
+}
+
+/// The administrator makes one attempt.
+fn ask(world: &World, resource: ConfigResource, key: &'static str, value: &str) {
+    let value = value.to_owned();
+    world.spawn(async move |mut admin| admin.alter_configs(&resource, &[(key, &value)]).await);
+}
