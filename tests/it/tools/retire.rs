@@ -13,6 +13,7 @@ use crate::support::node::{kavka_command, wait_until, wait_up_to};
 use crate::support::tool::{self, Printed};
 
 const AUTO_JOIN: (&str, &str) = ("controller.quorum.auto.join.enable", "true");
+const TOPICS: [&str; 2] = ["t", "sole"];
 const LONG_PATIENCE: Duration = Duration::from_secs(120);
 
 /// A run of `kavka retire`. All test clusters have one id, so each run has a state file of its own.
@@ -55,7 +56,6 @@ impl Retire {
         let (stdout, stderr) = (self.read("out"), self.read("err"));
         let printed = Printed { code, stdout, stderr };
         assert_eq!(status.unwrap().code(), Some(code), "{printed:?}");
-        println!("{}{}", printed.stdout, printed.stderr);
         printed
     }
 }
@@ -95,8 +95,9 @@ fn active_controller_with_auto_join_is_retired_through_itself() {
     let node = cluster.active_controller();
     let others = Vec::from_iter((1..=4).filter(|id| *id != node));
     let (own, other) = (cluster.node(node).address(), cluster.node(others[0]).address());
-    cluster.create_topic("t", &[&[node, others[0], others[1]], &[node]], &[]);
-    (0..2).for_each(|partition| assert_eq!(cluster.produce("t", partition, "kept"), 0));
+    cluster.create_topic("t", &[&[node, others[0], others[1]]], &[]);
+    cluster.create_topic("sole", &[&[node]], &[]);
+    assert_eq!(TOPICS.map(|topic| cluster.produce(topic, 0, "kept")), [0, 0]);
     let execute = format!("--node {node} --execute --throttle 50MB --moves-per-broker 1");
     assert!(refusal(own, &execute).contains("static quorum"));
     make_quorum_dynamic(own);
@@ -133,7 +134,7 @@ fn active_controller_with_auto_join_is_retired_through_itself() {
     ];
     let controllers = kavka_command(&[]).args(list).output().unwrap().stdout;
     assert_eq!(String::from_utf8(controllers).unwrap().lines().count(), 1 + 3);
-    (0..2).for_each(|partition| assert_eq!(cluster.values("t", partition), ["kept"]));
+    assert_eq!(TOPICS.map(|topic| cluster.values(topic, 0)), [["kept"]; 2]);
 
     let repeat = Retire::start(other, &execute).ends_with(0).stdout;
     assert!(repeat.contains("has no node") && !repeat.contains("is retired"));
@@ -175,8 +176,9 @@ fn controller_leaves_before_its_stop_unless_it_joins_again() {
 fn last_copy_of_a_dead_broker_is_given_up_only_on_request() {
     let mut cluster = Cluster::with_own_controller(3, &[]);
     let address = cluster.node(1).address();
-    cluster.create_topic("t", &[&[3, 1], &[3]], &[]);
-    (0..2).for_each(|partition| assert_eq!(cluster.produce("t", partition, "old"), 0));
+    cluster.create_topic("t", &[&[3, 1]], &[]);
+    cluster.create_topic("sole", &[&[3]], &[]);
+    assert_eq!(TOPICS.map(|topic| cluster.produce(topic, 0, "old")), [0, 0]);
     tool::run(
         address,
         "configs --broker 3 --alter --add-config cordoned.log.dirs=*",
@@ -184,7 +186,7 @@ fn last_copy_of_a_dead_broker_is_given_up_only_on_request() {
     assert!(is_cordoned(address, 3));
     cluster.node(3).terminate();
     let printed = Retire::start(address, "--node 3 --execute").ends_with(1);
-    assert!(printed.stdout.contains("t-1 has no leader") && printed.stderr.contains("--accept-loss"));
+    assert!(printed.stdout.contains("sole-0 has no leader") && printed.stderr.contains("--accept-loss"));
     assert_eq!(registered(address), 3);
 
     let run = Retire::start(address, "--node 3 --execute --accept-loss --output json");
@@ -193,7 +195,7 @@ fn last_copy_of_a_dead_broker_is_given_up_only_on_request() {
     assert_eq!((&document["is_retired"], registered(address)), (&json!(true), 2));
     cluster.wait_for_isr("t", 0, &[1, 2]);
     assert_eq!(cluster.values("t", 0), ["old"]);
-    assert_eq!(cluster.produce("t", 1, "new"), 0);
+    assert_eq!(cluster.produce("sole", 0, "new"), 0);
     cluster.exchange_disk(3);
     cluster.node(3).start_again();
     assert!(!is_cordoned(address, 3));
