@@ -225,7 +225,7 @@ impl Decider {
             // A relief goes on below the mark at which it began.
             Kind::Relief => true,
             Kind::Rebuild => ready == course.tasks,
-            Kind::Fill => ready.is_superset(&course.tasks),
+            Kind::Fill => ready.is_superset(&(&course.tasks & &self.active)),
         };
         let mut moves = course.waiting.iter().flat_map(|it| &it.moves);
         let orders = &survey.orders;
@@ -247,7 +247,8 @@ impl Decider {
         if let Some(course) = self.course.take() {
             self.attempts.remove(&course.kind);
             if course.kind == Kind::Fill {
-                self.unfinished.extend(course.tasks.iter().map(|(_, id)| *id));
+                let active = course.tasks.intersection(&self.active);
+                self.unfinished.extend(active.map(|(_, id)| *id));
             }
         }
     }
@@ -374,7 +375,7 @@ impl Decider {
         starting
     }
 
-    /// A cancellation deletes the new replicas. It is not safe if one of them is in sync and an old one is not.
+    /// A cancellation deletes the new replicas. That is not safe if one is in sync and an old one is not.
     fn is_to_cancel(&self, survey: &Survey, partition: &PartitionLayout) -> bool {
         let stuck = Condition::Stuck(partition.name.clone());
         let is_stuck = self

@@ -293,7 +293,7 @@ fn full_disk_is_relieved_once_and_not_filled_again() {
     let mut model = Model::new(4, 4, None);
     let disk = &mut model.survey.layout.brokers[0].disks[0];
     (disk.other_bytes, disk.is_alone) = (72 * GIB, true);
-    assert_eq!((model.run_minutes(3), model.run_minutes(3000)), (0, 11));
+    assert_eq!((model.run_minutes(3), model.run_minutes(3000)), (0, 10));
 }
 
 #[test]
@@ -338,4 +338,19 @@ fn own_move_is_cancelled_if_it_is_off_or_the_target_is_dead_unless_that_costs_a_
     assert_eq!(cancels(HealingMode::On, &[0, 1, 2], true), [0, 0, 0, 0, 1]);
     assert_eq!(cancels(HealingMode::Off, &[0], false), [1; 5]);
     assert_eq!(cancels(HealingMode::Off, &[0, 3], false), [0; 5]);
+}
+
+#[test]
+fn stored_journal_cannot_name_other_configs() {
+    let stake = |name| format!(r#"{{"topic":"t","name":"{name}","earlier":null,"ours":["1"]}}"#);
+    let stakes = ["retention.ms", "leader.replication.throttled.replicas"]
+        .map(stake)
+        .join(",");
+    let text = format!(r#"3 {{"version":1,"throttles":[{stakes}],"cordons":[],"started":[]}}"#);
+    let stored = Stored::read(Some(&text));
+    let names = Vec::from_iter(stored.journal.throttles.keys().map(|(_, name)| name.as_str()));
+    assert_eq!(
+        (stored.revision, names),
+        (3, vec!["leader.replication.throttled.replicas"])
+    );
 }

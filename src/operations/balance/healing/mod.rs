@@ -8,7 +8,7 @@
 //! telling    the log lines and the audit trail
 //! ```
 //!
-//! The *healer* is that client. Each of its *rounds* is a survey, a pure decision and an apply. A *task* is
+//! The *healer* is that client. Each of its rounds is a survey, a pure decision and an apply. A *task* is
 //! one purpose for one broker. The healer keeps its timers in memory, so one that takes over waits again, but
 //! for the tasks whose moves it finds in the journal.
 //!
@@ -142,8 +142,8 @@ impl Term<'_> {
         let site = HealerSite::new(&cluster, self.own_address, self.link, self.clock, &stored);
         if !stored.journal.is_empty() {
             site.write_next_revision().await?;
+            self.decider.resume(&stored.tasks);
         }
-        self.decider.resume(&stored.tasks);
         let mut executor = Executor::new(&site, stored.journal);
         loop {
             let began = Instant::now();
@@ -154,7 +154,9 @@ impl Term<'_> {
             }
             let pause = match self.round(&survey, &site, &mut executor).await? {
                 true => times.interval.min(BUSY_PAUSE).max(survey_time),
-                false => times.interval.max(survey_time * IDLE_PAUSE_IN_SURVEYS),
+                false => (survey_time * IDLE_PAUSE_IN_SURVEYS)
+                    .min(times.settling)
+                    .max(times.interval),
             };
             if !has_work(&self.orders()) {
                 return Ok(());

@@ -17,6 +17,9 @@ use crate::requests;
 use kavka_activity::healing_link::{HealingLink, HealingOrders};
 use kavka_client::Address;
 use kavka_cluster_client::Cluster;
+use kavka_cluster_client::admin::configs::{
+    FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, LOG_DIR_RATE,
+};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::self_healing::{JOURNAL, revision_of};
 use kavka_io::clock::Clock;
@@ -44,13 +47,17 @@ pub(super) struct HealerSite<'a> {
 }
 
 impl Stored {
-    /// A value that a person has spoilt counts as empty. `kavka status` then shows the throttles as left over.
+    /// A value that a person has spoilt counts as empty. `kavka status` then names the throttles.
     pub(super) fn read(text: Option<&str>) -> Self {
         let document = text.and_then(|text| text.split_once(' ')?.1.parse::<Value>().ok());
         let document = document.unwrap_or_default();
+        let mut journal = Journal::from_json(&document).unwrap_or_default();
+        // Whoever may write this config must not get the node to change other configs for them.
+        journal.throttles.retain(|key, _| is_throttle(key));
+        journal.cordons.clear();
         Self {
             revision: revision_of(text),
-            journal: Journal::from_json(&document).unwrap_or_default(),
+            journal,
             tasks: serde_json::from_value(document["tasks"].clone()).unwrap_or_default(),
         }
     }
@@ -61,6 +68,14 @@ impl Stored {
         document["tasks"] = json!(self.tasks);
         document["at_ms"] = json!(now_ms);
         format!("{} {document}", self.revision)
+    }
+}
+
+fn is_throttle((owner, name): &Key) -> bool {
+    match owner {
+        Owner::Cluster => [LEADER_RATE, FOLLOWER_RATE, LOG_DIR_RATE].contains(&name.as_str()),
+        Owner::Topic(_) => [LEADER_REPLICAS, FOLLOWER_REPLICAS].contains(&name.as_str()),
+        Owner::Broker(_) => false,
     }
 }
 

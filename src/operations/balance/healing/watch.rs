@@ -93,7 +93,7 @@ impl Watch {
     ) {
         let (layout, times) = (&survey.layout, Times::of(&survey.orders));
         // A longer gap means that this process stood still.
-        let passed = passed.min(times.interval + times.request_timeout * 4);
+        let passed = passed.min(times.settling.saturating_add(times.request_timeout * 4));
         self.now = self.now.saturating_add(passed);
         let (shedding, has_person_moved) = self.compare(layout, ours, times);
         let outage = outage(survey);

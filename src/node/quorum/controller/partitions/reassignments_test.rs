@@ -78,3 +78,22 @@ fn preferred_replica_leads_again_once_it_is_in_sync() {
     fixture.write(&records);
     assert_eq!(fixture.partition("t", 0).leader, 1);
 }
+
+#[test]
+fn move_is_refused_if_its_partition_or_the_healers_journal_has_changed() {
+    use kavka_concepts::move_condition::{replicas_are, revision_is};
+    let mut fixture = Fixture::with_replicated_topic();
+    let mut reassign_if = |revision, replicas: &[i32], target: Option<&[i32]>| {
+        let mut request = reassignment("t", 0, target);
+        request.unknown_tagged_fields = revision_is(revision);
+        request.topics[0].partitions[0].unknown_tagged_fields = replicas_are(replicas);
+        let answer = fixture.run(|state, _, _| Ok(state.alter_partition_reassignments(&request)));
+        answer.unwrap().1.responses[0].partitions[0].error_code
+    };
+    let outdated = ErrorCode::InvalidUpdateVersion.code();
+    assert_eq!(reassign_if(1, &[1, 2, 3], Some(&[1, 2, 4])), outdated);
+    assert_eq!(reassign_if(0, &[1, 2, 3], Some(&[1, 2, 4])), 0);
+    assert_eq!(reassign_if(0, &[1, 2, 3], Some(&[1, 2, 5])), outdated);
+    assert_eq!(reassign_if(0, &[1, 2, 5], None), outdated);
+    assert_eq!(reassign_if(0, &[1, 2, 4], None), 0);
+}

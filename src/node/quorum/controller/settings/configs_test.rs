@@ -337,3 +337,28 @@ fn value_that_is_too_long_is_refused_and_validate_only_writes_nothing() {
     assert_eq!((records.len(), answers), (0, vec![Ok(())]));
     assert_eq!(value_of(&fixture, &topic, "retention.ms"), None);
 }
+
+#[test]
+fn healers_request_fails_whole_unless_it_has_the_next_revision_and_has_read_the_present_values() {
+    let mut fixture = Fixture::with_replicated_topic();
+    let (topic, key) = (
+        ConfigResource::topic("t"),
+        "leader.replication.throttled.replicas",
+    );
+    let mut is_made = |journal: &str, read: Option<&str>, list: &str| {
+        let journal = [(JOURNAL, AlterOperation::Set, Some(journal))];
+        let mut throttle = incremental(&topic, &[(key, AlterOperation::Set, Some(list))]);
+        if let ResourceChanges::Incremental(changes) = &mut throttle.changes {
+            changes[0].tagged_fields = value_is(read);
+        }
+        let both = [incremental(&ConfigResource::broker_default(), &journal), throttle];
+        let answer = fixture.run(|state, _, _| state.alter_configs(RequestRoute::Forwarded, &both, false));
+        answer.is_ok()
+    };
+    assert!(!is_made("2 a", None, "0:1"));
+    assert!(is_made("1 a", None, "0:1"));
+    assert!(is_made("1 a", None, "0:1"), "this is a repeat");
+    assert!(!is_made("1 b", Some("0:1"), "0:2"));
+    assert!(!is_made("2 b", None, "0:2"));
+    assert!(is_made("2 b", Some("0:1"), "0:2"));
+}
