@@ -15,9 +15,11 @@ use tokio::sync::Notify;
 use super::bucket::SimBucket;
 use super::process::{Process, WALL_CLOCK_START_MS};
 use super::self_healing::run_healer;
+use super::self_healing::sized_disk::SizedDisk;
 use crate::isolation::{note, now_ms};
 use kavka_api::Broker;
 use kavka_config::KafkaConfig;
+use kavka_io::disk::Disk;
 use kavka_io::sim_disk::{SimDisk, SimOperation};
 use kavka_io::sim_network::{HostId, SimNetwork};
 use kavka_io::threads::allowing_syncs;
@@ -35,7 +37,8 @@ pub struct Machine {
     pub starts_at_ms: i64,
     /// No node starts before this time, whatever other faults say.
     pub away_until_ms: i64,
-    pub runs_healer: bool,
+    /// Only a broker that runs a healer has this view of its disk.
+    pub sized_disk: Option<SizedDisk>,
     /// When its last node ended.
     pub ended_ms: i64,
     /// True if the node has a reason to end with an error, such as a full disk.
@@ -91,7 +94,7 @@ impl Machine {
             node: None,
             starts_at_ms: 0,
             away_until_ms: 0,
-            runs_healer: false,
+            sized_disk: None,
             ended_ms: 0,
             may_fail: false,
             failures: Vec::new(),
@@ -104,12 +107,16 @@ impl Machine {
         note(format_args!("node {} starts", self.host));
         network.power_on(self.host);
         let (process, link) = (Process::new(self.host, network), Rc::new(NodeLink::default()));
-        let (config, disk, shared) = (self.config.clone(), Arc::new(self.disk.clone()), link.clone());
+        let (config, shared) = (self.config.clone(), link.clone());
+        let disk: Arc<dyn Disk> = match &self.sized_disk {
+            Some(sized) => Arc::new(sized.clone()),
+            None => Arc::new(self.disk.clone()),
+        };
         let (clock, bucket) = (
             process.clock(self.wall_offset_ms.clone()),
             Arc::new(bucket.clone()),
         );
-        let healer = self.runs_healer.then(|| (self.host, clock.clone()));
+        let healer = self.sized_disk.is_some().then(|| (self.host, clock.clone()));
         process.spawn(async move {
             let on_built = |services: Arc<Broker>| {
                 // A healer sends nothing until its broker is unfenced and elected.

@@ -12,6 +12,7 @@ use super::invariants::{Destruction, Invariants};
 use super::log_files;
 use super::machine::{Guest, Machine, NEVER, RunningNode};
 use super::process::Process;
+use super::self_healing::sized_disk::SizedDisk;
 use super::setup::{Formatting, METADATA_DIR, Setup};
 use super::workloads::client::Client;
 use crate::isolation::{note, now_ms, set_position};
@@ -75,7 +76,9 @@ impl World {
 
     fn add_machine(&mut self, id: HostId) {
         let mut machine = Machine::new(id, self.setup.config(id, id));
-        machine.runs_healer = self.setup.healing.is_some() && self.setup.brokers.contains(&id);
+        if self.setup.healing.is_some() && self.setup.brokers.contains(&id) {
+            machine.sized_disk = Some(SizedDisk::new(machine.disk.clone()));
+        }
         self.setup.format(id, &machine.disk, Formatting::NewCluster);
         self.machines.insert(id, machine);
     }

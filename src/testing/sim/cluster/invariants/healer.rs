@@ -218,7 +218,7 @@ impl HealerJudge {
 
     fn observe_brokers(&mut self, image: &MetadataImage, machines: &BTreeMap<i32, Machine>) {
         let (mut known, mut elected) = (bans_in(image), Vec::new());
-        for machine in machines.values().filter(|it| it.runs_healer) {
+        for machine in machines.values().filter(|it| it.sized_disk.is_some()) {
             if let Some(broker) = machine.node.as_ref().and_then(|node| node.services())
                 && broker.metadata.image().cluster.broker(machine.host).is_some()
             {
@@ -291,7 +291,10 @@ impl HealerJudge {
             let directory = before.directory_of(*id).unwrap();
             !image.cluster.broker(*id).unwrap().may_serve_from(directory)
         };
-        let is_small = |id: &i32| machines[id].disk.space(Path::new(DATA_DIR)).is_ok();
+        let is_small = |id: &i32| {
+            let disk = machines[id].sized_disk.as_ref().unwrap();
+            !disk.sizes.lock().is_empty() || machines[id].disk.space(Path::new(DATA_DIR)).is_ok()
+        };
         let purpose = match () {
             () if sources.iter().any(is_down) => "rebuilds a broker",
             () if sources.iter().any(has_failed) => "rebuilds a disk",

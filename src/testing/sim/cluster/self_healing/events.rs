@@ -5,6 +5,7 @@ use super::super::machine::NEVER;
 use super::super::setup::pick;
 use super::super::workloads::admin::UNSET;
 use super::super::world::World;
+use super::sized_disk::SizedDisk;
 use super::{BROKERS_MAX, note_cause, settings};
 use crate::isolation::{note, now_ms};
 use kavka_cluster_client::admin::configs::{
@@ -26,7 +27,7 @@ pub enum Event {
     AbsentRack,
     Join,
     FailedDisk,
-    /// A disk has little room from now on, or has enough again.
+    /// A log directory is nearly full from now on, or all of the broker have room again.
     SmallDisk,
     Switch,
     Maintenance,
@@ -81,14 +82,8 @@ impl Event {
                 machine.broken_dirs.insert(dir.into(), fastrand::bool());
                 machine.may_fail = true;
             }
-            Self::SmallDisk => {
-                let (machine, room) = (world.machine(id), pick(&[None, Some(2000), Some(5000)]));
-                note(format_args!("the disk of node {id} has room for {room:?} bytes"));
-                machine
-                    .disk
-                    .set_capacity(room.map(|room| machine.disk.used() + room));
-                machine.may_fail = true;
-            }
+            Self::SmallDisk if fastrand::u8(..4) == 0 => sized_disk(world, id).sizes.lock().clear(),
+            Self::SmallDisk => _ = shrink(world, id, pick(setup.log_dirs())),
             Self::Switch => ask(world, cluster, SELF_HEALING, pick(&settings(3))),
             Self::Maintenance => ask(
                 world,
@@ -116,6 +111,17 @@ impl Event {
             Self::AbsentRack | Self::Join | Self::FailedDisk => {}
         }
     }
+}
+
+pub fn sized_disk(world: &World, id: HostId) -> &SizedDisk {
+    world.machines[&id].sized_disk.as_ref().unwrap()
+}
+
+/// Returns the directory's new size.
+pub fn shrink(world: &World, id: HostId, dir: &str) -> u64 {
+    let size = sized_disk(world, id).shrink(dir);
+    note(format_args!("node {id}: {dir} has room for {size} bytes"));
+    size
 }
 
 pub fn join(world: &mut World) {

@@ -1,8 +1,9 @@
 //! Runs in which each broker has the real healer, which is paused and killed with it.
 //!
 //! ```text
-//! events  brokers and disks that go or come, and the administrator's switches
-//! rest    what must hold when the cluster has come to rest
+//! events      brokers and disks that go or come, and the administrator's switches
+//! rest        what must hold when the cluster has come to rest
+//! sized_disk  the sizes of log directories
 //! ```
 //!
 //! The cluster must come to rest twice: when the faults end, while some brokers and disks are still gone, and
@@ -10,6 +11,7 @@
 
 pub mod events;
 mod rest;
+pub mod sized_disk;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -28,6 +30,7 @@ use super::workloads::{self, Activities, Workload};
 use super::world::World;
 use super::{begin, conclude, recover, suffer_faults, timings};
 use crate::isolation::{Isolated, note, now_ms};
+use events::sized_disk;
 use kavka_api::Broker;
 use kavka_client::{Address, Connector};
 use kavka_cluster_client::admin::configs::LEADER_RATE;
@@ -36,6 +39,7 @@ use kavka_concepts::maintenance::MAINTENANCE_BROKERS;
 use kavka_concepts::self_healing::{HEALER_CLIENT_ID, SELF_HEALING};
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_io::clock::Clock;
+use kavka_io::disk::Disk;
 use kavka_io::sim_network::{HostId, SimHost};
 use kavka_test_support::seeds::run_seeds;
 use rest::{await_rest, is_lost, open_brokers};
@@ -168,7 +172,7 @@ fn simulate(_seed: u64) {
     set_for_cluster(world, SELF_HEALING, pick(&settings(10)));
     suffer_faults(world);
     activities.dismiss(&["an administrator", "a recreator of a topic"]);
-    world.machines.values().for_each(|it| it.disk.set_capacity(None));
+    give_room(world);
     set_for_cluster(world, SELF_HEALING, pick(&settings(8)));
     even_out_retention(world);
     let cancelled_ms = Cell::new(0);
@@ -230,28 +234,27 @@ fn bring_all_back(world: &mut World) {
     }
 }
 
-/// The logs of a broker take 90 % of the room that they have. Its other files get room of their own, because
-/// here they are as large as the logs.
 fn relieve_at_rest(world: &mut World) {
     set_for_cluster(world, SELF_HEALING, "on");
-    let (id, setup) = (pick(&world.setup.brokers), world.setup.clone());
-    let log_bytes = move |world: &World| {
-        let invariants = world.invariants.borrow();
-        let logs = invariants.partitions.values().filter_map(|it| it.log(id));
-        logs.map(|log| log.size_in_bytes()).sum::<u64>()
-    };
-    let room = log_bytes(world) * 100 / 90;
-    note(format_args!("the logs of node {id} have room for {room} bytes"));
-    world.machine(id).may_fail = true;
-    // Racks can forbid each move, and the log directories here share one disk.
-    let must_succeed = setup.healing.unwrap().racks == 0 && setup.log_dir_count == 1 && room > 10_000;
+    // The leftovers of earlier moves must not count when the size is chosen.
+    await_rest(world, 1, |_| None);
+    let setup = world.setup.clone();
+    let (id, dir) = (pick(&setup.brokers), pick(setup.log_dirs()));
+    let size = events::shrink(world, id, dir);
+    note_cause(world);
+    // Racks can forbid each move.
+    let has_target = setup.healing.unwrap().racks == 0 && open_brokers(world).len() > setup.replicas;
     await_rest(world, 1, |world| {
-        let (disk, free) = (&world.machines[&id].disk, room.saturating_sub(log_bytes(world)));
-        disk.set_capacity(Some(disk.used() + free));
-        let has_target = open_brokers(world).len() > setup.replicas;
-        (must_succeed && has_target && free < room * 14 / 100).then(|| format!("broker {id} is not relieved"))
+        let free = sized_disk(world, id).space(dir.as_ref()).unwrap().usable_bytes;
+        (has_target && free < size * 14 / 100).then(|| format!("{dir} of broker {id} is not relieved"))
     });
-    world.machine(id).disk.set_capacity(None);
+    give_room(world);
+}
+
+fn give_room(world: &World) {
+    for id in &world.setup.brokers {
+        sized_disk(world, *id).sizes.lock().clear();
+    }
 }
 
 /// Prints how often the healers have done what, and in how many runs.

@@ -1,4 +1,4 @@
-//! Once the faults are over, the cluster comes to *rest*: it has healed all that it can, nothing has moved
+//! Once the faults are over, the cluster comes to rest: it has healed all that it can, nothing has moved
 //! for a good while, and no throttle of the healer's is left.
 
 use std::collections::BTreeSet;
