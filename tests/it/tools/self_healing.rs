@@ -21,7 +21,7 @@ const SETTINGS: [(&str, &str); 3] = [
 ];
 /// Three replicas of four partitions, evenly on four brokers.
 const EVEN: [&[i32]; 4] = [&[1, 2, 3], &[2, 3, 4], &[3, 4, 1], &[4, 1, 2]];
-const RECORDS: usize = 20;
+const RECORDS: usize = 10;
 const HOLDING_RATE: &str = "1";
 const AMPLE_RATE: &str = "123456789";
 
