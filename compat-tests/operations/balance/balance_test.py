@@ -165,8 +165,7 @@ def drain_broker(cluster: Cluster) -> None:
         said = kavka(cluster, "drain", "--broker", 3, "--execute")
     if not HAS_CORDONS:
         said = kavka(cluster, "drain", "--broker", 3, "--execute")
-    assert f"`kavka cluster unregister --id 3 --bootstrap-server {cluster[1].address}`" in said
-    assert "metadata-quorum remove-controller" in said
+    assert f"`kavka retire --node 3 --execute --bootstrap-server {cluster[1].address}`" in said
     expect("`kavka drain --broker 3 --cancel` undoes" in said, HAS_CORDONS, "the cordon")
     expect([name for name, on in placement(cluster).items() if 3 in on], [], "partitions on broker 3")
     expect(document(cluster, "drain", "--broker", 3)["changes"], [], "a second plan")
@@ -177,8 +176,10 @@ def drain_broker(cluster: Cluster) -> None:
     assert "cannot be cordoned" in said and "of the topics you may describe" in said
     kavka(cluster, "cluster", "unregister", "--id", 3)
     del cluster.nodes[3]
+    configs = dynamic_configs(cluster)
     kavka(cluster, "balance", "--execute")
     expect(document(cluster, "balance")["changes"], [], "a second plan")
+    expect(dynamic_configs(cluster), configs, "configs after the adaptive throttle")
     cluster.wait_for_full_isr("orders")
 
 
@@ -295,6 +296,14 @@ def dead_broker(cluster: Cluster) -> None:
     expect({name for name, on in placement(cluster).items() if 4 in on}, set(sole), "what is left")
 
 
+def retire_dead_broker(cluster: Cluster) -> None:
+    assert "--accept-loss" in kavka(cluster, "retire", "--node", 4, "--execute", code=1)
+    assert document(cluster, "retire", "--node", 4, "--execute", "--accept-loss")["is_retired"]
+    expect([name for name, on in placement(cluster).items() if 4 in on], [], "partitions on broker 4")
+    cluster.wait_for_full_isr("heavy")
+    assert "the cluster has no node 4" in kavka(cluster, "retire", "--node", 4, "--execute")
+
+
 def check(cluster: Cluster, test: Callable[[Cluster], None]) -> None:
     began = time.monotonic()
     results.check("balance", test.__name__.replace("_", " "), functools.partial(test, cluster))
@@ -315,6 +324,7 @@ def main() -> None:
             kill_and_resume,
             plan_file_for_java,
             dead_broker,
+            retire_dead_broker,
         ):
             check(cluster, test)
     results.finish()
