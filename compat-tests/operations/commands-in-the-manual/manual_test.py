@@ -11,6 +11,7 @@ import re
 import shutil
 import subprocess
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import results
@@ -105,9 +106,7 @@ def machine(terminal: Terminal, node_id: int) -> Path:
 
 
 def several_machines(terminal: Terminal) -> None:
-    _, ids, start, look, add, balance, drain, unregister, restart, empty_disk, cordon = blocks(
-        "docs/guides/cluster.md"
-    )
+    _, ids, start, look, add, balance, retire, restart, empty_disk, cordon = blocks("docs/guides/cluster.md")
     hosts = {node_id: machine(terminal, node_id) for node_id in (1, 2, 3, 4)}
     names = re.findall(r"(\w+)=\$", ids)
     values = terminal.type(f"{ids.strip()}; echo {' '.join(f'${name}' for name in names)}", hosts[1])
@@ -133,9 +132,11 @@ def several_machines(terminal: Terminal) -> None:
     terminal.type(balance, hosts[4])
     results.expect((brokers_of_orders(), voters()), ({1, 2, 3, 4}, {1, 2, 3, 4}))
 
-    terminal.type(drain, hosts[1])
-    terminal.stop(hosts[3])
-    terminal.type(unregister, hosts[1])
+    with ThreadPoolExecutor() as pool:
+        retiring = pool.submit(terminal.type, retire, hosts[1])
+        wait_for("node 3 to leave the quorum", lambda: retiring.done() or 3 not in voters())
+        terminal.stop(hosts[3])
+        assert "Node 3 is retired" in retiring.result()
     results.expect((brokers_of_orders(), voters()), ({1, 2, 4}, {1, 2, 4}))
 
     before, afterwards = restart.splitlines()

@@ -62,7 +62,7 @@ pub(super) async fn may_hold_hidden_topics(cluster: &Cluster, facts: &Facts) -> 
     Ok(is_dead_broker && !cluster.hidden_among(&[ANY_TOPIC]).await?.is_empty())
 }
 
-/// Watches the node's fetches of the metadata log, which show life in either role, and also while it is fenced.
+/// Watches the node's fetches of the metadata log, which show life in either role, also while it is fenced.
 async fn is_running(cluster: &Cluster, node: i32) -> ClusterResult<bool> {
     // The leader's epoch, and its time and ours when it was first asked.
     let mut watch: Option<(i32, i64, Instant)> = None;
