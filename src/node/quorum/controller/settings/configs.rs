@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::protection::ProtectionCheck;
 use crate::state::{ControllerResult, ControllerState, check_batch_size};
+use kavka_concepts::activity::changes::is_config_of_moves;
 use kavka_concepts::maintenance::MAINTENANCE_BROKERS;
 use kavka_concepts::move_condition::{self, value_is};
 use kavka_concepts::self_healing::{JOURNAL, SELF_HEALING, revision_of};
@@ -157,12 +158,14 @@ impl ControllerState {
             let ResourceChanges::Incremental(changes) = changes else {
                 continue;
             };
+            // With a condition on any other config, a client could guess at a password.
+            let of_moves = changes.iter().filter(|it| is_config_of_moves(&it.name));
             for ConfigAlteration {
                 name,
                 value,
                 tagged_fields,
                 ..
-            } in changes
+            } in of_moves
             {
                 let present = self.image().configs.get(resource).and_then(|it| it.get(name));
                 let skips_revision = name == JOURNAL
