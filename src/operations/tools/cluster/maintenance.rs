@@ -5,16 +5,16 @@
 use std::time::Duration;
 
 use clap::Command;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Partition};
+use kavka_cluster_client::{Cluster, Metadata, Partition};
 use kavka_concepts::maintenance::MAINTENANCE_BROKERS;
-use kavka_protocol::ErrorCode;
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::{switch, value};
 use kavka_shell::units::counted;
-use kavka_shell::{Call, Syntax, Tool, ToolResult, fail, misuse, say};
+use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, fail, misuse, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "maintenance",
@@ -211,7 +211,10 @@ async fn run(call: &Call) -> ToolResult {
     check_is_broker(&cluster, node).await?;
     // The controller owes nothing to a broker that was not in maintenance, so there is nothing to wait for.
     let has_work = begins || view.in_maintenance.contains(&node);
-    change_list(&cluster, node, begins).await?;
+    let broker = broker_that_knows(&cluster).await?;
+    broker
+        .alter_cluster_list(MAINTENANCE_BROKERS, &node.to_string(), begins)
+        .await?;
     cluster.settle().await;
     let deadline = Instant::now() + timeout;
     let is_done = loop {
@@ -226,9 +229,7 @@ async fn run(call: &Call) -> ToolResult {
     cluster.settle().await;
     view.show(call, &cluster, &[node]).await?;
     if !is_done {
-        fail!(
-            "Not all leaderships have moved in time. The controller goes on; kavka status shows what is wrong."
-        );
+        fail!("Not all leaderships have moved in time. The controller goes on. Ask kavka status why.");
     }
     if begins {
         call.out.note(&format!(
@@ -251,26 +252,20 @@ async fn check_is_broker(cluster: &Cluster, node: i32) -> ToolResult {
     fail!("No broker with the id {node} is registered.")
 }
 
-/// A broker of Apache Kafka or of an older kavka refuses the key, so the others are tried after a refusal.
-async fn change_list(cluster: &Cluster, node: i32, is_added: bool) -> ClusterResult<()> {
-    let entry = node.to_string();
-    let is_refused = |result: &ClusterResult<()>| {
-        let code = result.as_ref().err().map(|error| error.code());
-        matches!(code, Some(ErrorCode::InvalidConfig | ErrorCode::InvalidRequest))
-    };
-    let mut result = cluster
-        .alter_cluster_list(MAINTENANCE_BROKERS, &entry, is_added)
-        .await;
-    if is_refused(&result) {
-        for broker in cluster.nodes().await? {
-            let broker = cluster.only_at(broker.address);
-            result = broker
-                .alter_cluster_list(MAINTENANCE_BROKERS, &entry, is_added)
-                .await;
-            if result.is_ok() {
-                break;
-            }
+/// The first broker to say that it knows the list. Apache Kafka and an older kavka would refuse the change.
+async fn broker_that_knows(cluster: &Cluster) -> ToolResult<Cluster> {
+    let brokers = cluster.nodes().await?.into_iter();
+    let mut answers = FuturesUnordered::from_iter(brokers.map(|node| async move {
+        let broker = cluster.only_at(node.address);
+        (broker.node_report().await, broker)
+    }));
+    let mut failure = ToolError::Failed("No running broker has this version of kavka.".to_owned());
+    while let Some((report, broker)) = answers.next().await {
+        match report {
+            Ok(Some(report)) if report.knows_maintenance => return Ok(broker),
+            Ok(_) => {}
+            Err(error) => failure = error.into(),
         }
     }
-    result
+    Err(failure)
 }
