@@ -277,7 +277,9 @@ def self_healing_and_maintenance_are_shown_and_left_alone() -> None:
         for _ in range(20):
             produce(cluster, "orders", fresh("x" * 10_000))
         # A broker's own rate overrides that of self-healing, so the move does not end.
-        tool(cluster, *"configs --alter --broker 2 --add-config follower.replication.throttled.rate=1".split())
+        tool(
+            cluster, *"configs --alter --broker 2 --add-config follower.replication.throttled.rate=1".split()
+        )
         cluster.stop(3)
         wait_for("the task to run", lambda: "to rebuild the replicas of broker 3" in visitor.get("").text)
         visitor.get("").says("Self-healing is on, done by broker")

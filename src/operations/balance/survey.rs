@@ -80,7 +80,7 @@ pub async fn look_to_plan(cluster: &Cluster) -> ToolResult<Layout> {
 }
 
 /// The reports of those brokers that give one soon.
-pub(super) async fn reports(cluster: &Cluster) -> BTreeMap<i32, NodeReport> {
+pub async fn reports(cluster: &Cluster) -> BTreeMap<i32, NodeReport> {
     let impatient = &impatient(cluster, REPORT_TIMEOUT);
     let ask = |node: Node| async move {
         let report = impatient.only_at(node.address).node_report().await;

@@ -1,11 +1,8 @@
-//! What the brokers report of self-healing.
+//! What the brokers report of self-healing. Pure.
 
 use std::collections::BTreeSet;
 
-use futures_util::future::join_all;
-
 use super::overview::{BrokerState, Overview};
-use kavka_cluster_client::{Cluster, Node};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::NodeReport;
 use kavka_concepts::self_healing::{HealingMode, HealingReport, HealingStage, HealingTask};
@@ -80,17 +77,6 @@ pub(crate) fn mode_name(mode: HealingMode) -> &'static str {
         HealingMode::DryRun => "dry-run",
         HealingMode::Off => "off",
     }
-}
-
-/// For a page that makes no survey. It leaves out the brokers that give no report.
-pub async fn reports_of_brokers(cluster: &Cluster) -> Vec<NodeReport> {
-    let nodes = cluster.nodes().await.unwrap_or_default();
-    let ask = async |node: &Node| cluster.only_at(node.address.clone()).node_report().await.ok()?;
-    join_all(nodes.iter().map(ask))
-        .await
-        .into_iter()
-        .flatten()
-        .collect()
 }
 
 impl Overview {

@@ -66,7 +66,11 @@ fn rebuilding_is_announced_shown_and_recorded_and_nobody_is_told_to_interfere() 
         "configs",
         &format!("--alter --broker 2 --delete-config {FOLLOWER_RATE}"),
     );
-    operator.sees("broker_down", "which unregisters it");
+    operator.follows(
+        &operator.sees("broker_down", "which unregisters it"),
+        "gone for good",
+    );
+    operator.sees_it_go("broker_down");
 
     let changes: Value = serde_json::from_str(&operator.run("changes", "--output json")).unwrap();
     let changes = changes["changes"].as_array().unwrap();

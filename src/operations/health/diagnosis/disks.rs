@@ -138,11 +138,14 @@ fn failed(case: &Case<'_>, id: i32, path: &str, cause: Option<&str>) -> Finding 
         "Fix the disk so that it keeps its files, and restart the broker. The broker's log has the \
              error.",
     );
-    let finding = case.healed_or(finding, (HealingPurpose::RebuildDisk, id), |finding| {
-        finding
-            .step("Or copy its replicas from their leaders to other brokers:")
-            .command(drain_command(case, id, path))
-    });
+    let finding = match has_lost_replicas(case, id) {
+        true => case.healed_or(finding, (HealingPurpose::RebuildDisk, id), |finding| {
+            finding
+                .step("Or copy its replicas from their leaders to other brokers:")
+                .command(drain_command(case, id, path))
+        }),
+        false => finding,
+    };
     let restart = "restart the broker with a new disk, formatted as docs/guides/cluster.md says, or without \
          this one in log.dirs";
     match loss_with_disk(case, id) {
@@ -151,6 +154,17 @@ fn failed(case: &Case<'_>, id: i32, path: &str, cause: Option<&str>) -> Finding 
             "Then, or instead, {restart}. Each of its partitions has a replica in sync elsewhere."
         )),
     }
+}
+
+/// False once all that the failed disks of this broker held has been rebuilt elsewhere.
+fn has_lost_replicas(case: &Case<'_>, id: i32) -> bool {
+    let survivors = survivors_of_failed_disks(case).remove(&id).unwrap_or_default();
+    let mut topics = case.overview.metadata.known_topics();
+    !case.overview.has_read(Part::Partitions)
+        || topics.any(|(topic, found)| {
+            let mut own = found.partitions.iter().filter(|it| it.replicas.contains(&id));
+            own.any(|it| !survivors.contains(&(topic, it.index)))
+        })
 }
 
 /// What is lost with the offline replicas of this broker. A partition with another replica in sync loses

@@ -23,10 +23,11 @@ use crate::link::Link;
 use crate::view::Section::Moves;
 use crate::view::{Page, text, widgets};
 use crate::visit::Visit;
+use kavka_balance::survey;
 use kavka_cluster_client::admin::reassignments::Reassignment;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::NodeReport;
-use kavka_health::healing::{Healing, reports_of_brokers};
+use kavka_health::healing::Healing;
 
 /// A route `shows` a page, `prepares` a change with a form or a preview, or `changes` the cluster on a POST.
 pub(super) const ROUTES: &[Route] = &[
@@ -50,7 +51,9 @@ fn page(tab: &str, body: Markup) -> Page {
 }
 
 async fn reports(visit: &Visit) -> Vec<NodeReport> {
-    reports_of_brokers(&visit.cluster_with_short_timeouts()).await
+    // The brokers that were last listed are asked.
+    let _ = visit.cluster.nodes().await;
+    survey::reports(&visit.cluster).await.into_values().collect()
 }
 
 /// The console does not cancel these, because self-healing would only start them again.

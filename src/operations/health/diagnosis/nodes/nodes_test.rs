@@ -222,6 +222,7 @@ fn nobody_is_told_to_do_what_self_healing_has_in_hand() {
     let advised = |mode, stage: HealingStage, failure: Option<&str>| {
         let mut overview = cluster([vec![throttle.clone()], vec![failed.clone()], vec![]]);
         overview.moves = Some(Default::default());
+        add_topic(&mut overview, "t", &[1, 2], Some(1));
         overview.brokers.insert(
             3,
             Broker {
