@@ -14,7 +14,7 @@ from cluster import PATIENCE_SECONDS
 
 KEEPS_RUNNING = re.compile(r"kavka (mirror run|mirror reverse|backup run) ")
 # These change nothing, so a reader repeats them until the clusters have caught up.
-REPEATABLE = re.compile(r"kavka (status|health|mirror verify|backup list|consumer-groups .* --describe) ")
+REPEATABLE = re.compile(r"kavka (status|changes|health|mirror verify|backup list|\S+ .*--describe)\s")
 STATUS_TROUBLE = 2
 
 
@@ -60,16 +60,7 @@ class Reader:
         exit_code = STATUS_TROUBLE if "TROUBLE" in excerpt else 0
         deadline = time.monotonic() + PATIENCE_SECONDS
         while True:
-            done = subprocess.run(
-                ["bash", "-e", "-o", "pipefail", "-c", commands],
-                cwd=self.home,
-                env=self.environment,
-                input=stdin,
-                capture_output=True,
-                text=True,
-                timeout=PATIENCE_SECONDS,
-                check=False,
-            )
+            done = self.execute(commands, stdin)
             printed = done.stderr + done.stdout
             if done.returncode == exit_code and shows(excerpt, printed):
                 print(f"$ {commands.strip()}\n{printed}", flush=True)
@@ -79,6 +70,18 @@ class Reader:
                     f"{commands} exited with {done.returncode} and printed:\n{printed}\nExpected:\n{excerpt}"
                 )
             time.sleep(1)
+
+    def execute(self, commands: str, stdin: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            ["bash", "-e", "-o", "pipefail", "-c", commands],
+            cwd=self.home,
+            env=self.environment,
+            input=stdin,
+            capture_output=True,
+            text=True,
+            timeout=PATIENCE_SECONDS,
+            check=False,
+        )
 
     def start(self, name: str, command: str) -> None:
         assert name not in self.running, f"{name} still runs"
