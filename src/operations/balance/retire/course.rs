@@ -144,7 +144,7 @@ impl Retirement<'_> {
             let outcome = match facts {
                 Ok(facts) => match plan::steps(&facts, &self.taken).first() {
                     None => return Ok(()),
-                    Some(Step::Drain) => Ok(self.drain(&site, file).await?),
+                    Some(Step::Drain) => Ok(self.drain(&site, file, &facts).await?),
                     Some(step) => until_signal(&site, self.take(*step, &facts, file)).await?,
                 },
                 Err(error) => Err(error),
@@ -184,7 +184,8 @@ impl Retirement<'_> {
         tokio::time::sleep(PAUSE).await;
     }
 
-    async fn drain(&mut self, site: &RealSite<'_>, file: &StateFile) -> ToolResult {
+    async fn drain(&mut self, site: &RealSite<'_>, file: &StateFile, facts: &Facts) -> ToolResult {
+        steps::end_arrived_moves(self.cluster, facts).await?;
         if self.taken.contains(&Step::AwaitStop) {
             self.wait(format!(
                 "Node {} has replicas again, which must move first.",

@@ -9,7 +9,7 @@ use crate::survey;
 use kavka_cluster_client::admin::configs::{ConfigChange, FOLLOWER_RATE, LEADER_RATE, LOG_DIR_RATE};
 use kavka_cluster_client::admin::reassignments::ElectionType;
 use kavka_cluster_client::{Cluster, ClusterResult};
-use kavka_concepts::ConfigResource;
+use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_protocol::ErrorCode;
 use kavka_shell::units::{counted, listed};
 use kavka_shell::{Call, ToolResult, fail, say};
@@ -108,13 +108,7 @@ pub(super) async fn give_up(call: &Call, cluster: &Cluster, facts: &Facts) -> To
         let target = brokers.take(lost.replicas.len().min(open.len())).collect();
         targets.insert(lost.name.clone(), Some(target));
     }
-    if !targets.is_empty() {
-        cluster
-            .reassign(&targets)
-            .await?
-            .into_values()
-            .collect::<ClusterResult<()>>()?;
-    }
+    reassign(cluster, &targets).await?;
     let names = Vec::from_iter(free.iter().map(|it| it.name.clone()));
     for result in cluster
         .elect_leaders(ElectionType::Unclean, Some(&names))
@@ -129,5 +123,34 @@ pub(super) async fn give_up(call: &Call, cluster: &Cluster, facts: &Facts) -> To
         facts.node,
         counted(names.len(), "partition")
     );
+    Ok(())
+}
+
+/// Apache Kafka does not end a move when an unclean election brings its last new replica into the ISR. It
+/// does when it gets the same target again.
+pub(super) async fn end_arrived_moves(cluster: &Cluster, facts: &Facts) -> ToolResult {
+    let (moves, mut targets) = (cluster.list_reassignments().await?, BTreeMap::new());
+    for partition in facts.partitions.iter().filter(|it| it.has_leader) {
+        if let Some(moving) = moves.get(&partition.name)
+            && moving.removing.contains(&facts.node)
+        {
+            let mut target = moving.replicas.clone();
+            target.retain(|id| !moving.removing.contains(id));
+            if target == partition.in_sync {
+                targets.insert(partition.name.clone(), Some(target));
+            }
+        }
+    }
+    reassign(cluster, &targets).await
+}
+
+async fn reassign(cluster: &Cluster, targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>) -> ToolResult {
+    if !targets.is_empty() {
+        cluster
+            .reassign(targets)
+            .await?
+            .into_values()
+            .collect::<ClusterResult<()>>()?;
+    }
     Ok(())
 }
