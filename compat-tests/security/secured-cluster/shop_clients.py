@@ -1,9 +1,11 @@
 """The guide's application: Java and librdkafka clients that have only the settings of `kavka init`."""
 
+import functools
 import itertools
 import json
 import subprocess
 import threading
+import time
 from pathlib import Path
 from typing import Any
 
@@ -21,14 +23,22 @@ def librdkafka_settings(folder: Path) -> dict[str, Any]:
 class Shop:
     """Writes to the topic `orders` with both clients, until `finish` is called."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, partitions: int = 6) -> None:
+        self._partitions = partitions
         self._settings = librdkafka_settings(folder)
+        # The tool switches the client's retries off, and would drop just the records that have to wait.
+        retrying = folder / "retrying.properties"
+        retrying.write_text(f"{(folder / 'java.properties').read_text()}\nretries={2**31 - 1}\n")
         self._java_flags = [
             *("--bootstrap-server", self._settings["bootstrap.servers"]),
-            *("--command-config", folder / "java.properties", "--topic", "orders"),
+            *("--command-config", retrying, "--topic", "orders"),
         ]
         # Each record is noted with its partition, its offset and its value.
         self.acknowledged: dict[str, list[tuple[int, int, str]]] = {"java": [], "librdkafka": []}
+        self.failures: list[str] = []
+        # These are seconds of the wall clock, by partition and offset.
+        self._sent_at: dict[tuple[int, int], float] = {}
+        self._acknowledged_at: dict[tuple[int, int], float] = {}
         self._is_over = threading.Event()
         producer = jvm.command(
             "org.apache.kafka.tools.VerifiableProducer",
@@ -36,7 +46,7 @@ class Shop:
             "--throughput",
             100,
             "--repeating-keys",
-            100,
+            1000,
         )
         self._java = subprocess.Popen(producer, stdout=subprocess.PIPE, text=True)
         self._threads = [
@@ -50,20 +60,27 @@ class Shop:
             if '"producer_send_success"' in line:
                 sent = json.loads(line)
                 self.acknowledged["java"].append((sent["partition"], sent["offset"], sent["value"]))
+                self._acknowledged_at[sent["partition"], sent["offset"]] = sent["timestamp"] / 1000
+            elif '"producer_send_error"' in line and not self._is_over.is_set():
+                self.failures.append(line)
 
     def _write(self) -> None:
-        def note(error: object, sent: Any) -> None:
+        def note(sent_at: float, error: object, sent: Any) -> None:
             if error is None:
-                self.acknowledged["librdkafka"].append(
-                    (sent.partition(), sent.offset(), sent.value().decode())
-                )
+                place = (sent.partition(), sent.offset())
+                self._sent_at[place], self._acknowledged_at[place] = sent_at, time.time()
+                self.acknowledged["librdkafka"].append((*place, sent.value().decode()))
+            else:
+                self.failures.append(f"librdkafka: {error}")
 
         producer = Producer(self._settings | {"log_level": 0})
-        numbers = itertools.count()
-        while not self._is_over.wait(0.01):
-            value = f"c{next(numbers)}"
-            producer.produce("orders", value, key=value, on_delivery=note)
-            producer.poll(0)
+        numbers, due = itertools.count(), time.time()
+        while not self._is_over.is_set():
+            value, due = f"c{next(numbers)}", due + 0.01
+            producer.produce("orders", value, key=value, on_delivery=functools.partial(note, time.time()))
+            # The pause is spent in `poll`, so that an acknowledgement is noted when it comes.
+            while (pause := due - time.time()) > 0:
+                producer.poll(max(pause, 0.001))
         producer.flush(PATIENCE_SECONDS)
 
     def wait_for_progress(self) -> None:
@@ -71,7 +88,7 @@ class Shop:
 
         def has_advanced() -> bool:
             news = [records[start:] for records, start in starts]
-            return all(len(new) >= 200 and len({each[0] for each in new}) == 6 for new in news)
+            return all(len(new) >= 200 and len({each[0] for each in new}) == self._partitions for new in news)
 
         wait_for("records of both clients in all partitions", has_advanced)
 
@@ -90,6 +107,9 @@ class Shop:
         def has_read_all() -> bool:
             records = [each for each in consumer.consume(100_000, 1) if not each.error()]
             read.update((each.partition(), each.offset(), each.value().decode()) for each in records)
+            for each in records:
+                # Java's tool does not print when it has sent a record, but the record's timestamp says it.
+                self._sent_at.setdefault((each.partition(), each.offset()), each.timestamp()[1] / 1000)
             return expected <= read and not records
 
         wait_for("librdkafka to read each acknowledged record", has_read_all)
@@ -102,3 +122,8 @@ class Shop:
         assert not lost, f"Java misses {len(lost)} records, such as {lost[0]}"
         counts = {client: len(records) for client, records in self.acknowledged.items()}
         print(f"REPORT\tboth clients have read all acknowledged records: {counts}")
+
+    def latencies(self, client: str) -> list[tuple[float, float]]:
+        """After `finish`: when each record was sent, and how many seconds later it was acknowledged."""
+        places = (each[:2] for each in self.acknowledged[client])
+        return [(self._sent_at[it], self._acknowledged_at[it] - self._sent_at[it]) for it in places]

@@ -18,6 +18,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
+import healing
 import jvm
 import last_copy
 import replicas
@@ -279,7 +280,7 @@ def join_default_cluster() -> None:
 
 def under_kavka(scenario: Callable[[Mapping[str, object]], None]) -> None:
     if TESTED != KAVKA:
-        raise Absent("Apache Kafka does not compare logs")
+        raise Absent("Apache Kafka neither compares logs nor heals itself")
     scenario(PROPERTIES)
 
 
@@ -291,6 +292,7 @@ def short_scenarios() -> dict[str, Callable[[], None]]:
         "quorum KKA": lambda: quorum("KKA", False, [(kill, 1), (cut, 3), (pause, 2)]),
         "secured": secured,
         "last copy": lambda: under_kavka(last_copy.survives_on_either_kind),
+        "self-healing": lambda: under_kavka(healing.goes_on_under_apache_kafka),
     }
 
 
@@ -300,6 +302,7 @@ def all_scenarios() -> dict[str, Callable[[], None]]:
         "secured": secured,
         "last copy": lambda: under_kavka(last_copy.survives_on_either_kind),
         "last copy, handed to apache": lambda: under_kavka(last_copy.apache_controller_ends_a_wait),
+        "self-healing": lambda: under_kavka(healing.goes_on_under_apache_kafka),
     }
     # Node 1 is always kavka, and node 3 is Apache Kafka in every mix that has it.
     faults: list[tuple[Fault, int]] = [(lose_disk, 1), (kill, 10), (lose_disk, 3), (cut, 1), (exchange, 2)]
