@@ -1,7 +1,8 @@
 #!/bin/bash
-# grant-access.sh HEALING [FLAG... ;]...: stores the mode of self-healing, unless HEALING is empty.
-# It sets the password of each user in /mnt/users, and adds an ACL for each list of flags.
+# grant-access.sh HEALING [FLAG... ;]...: sets the password of each user in /mnt/users, and adds an ACL for each
+# list of flags.
 # Then it removes the users and ACLs that /mnt/applied has from the last install or upgrade, and that are gone now.
+# It stores the mode of self-healing last, unless HEALING is empty, so that a failure there leaves no access behind.
 # shellcheck source-path=SCRIPTDIR source=common.sh
 source /mnt/chart/common.sh
 shopt -s nullglob
@@ -12,8 +13,13 @@ until kavka metadata-quorum describe --status >/dev/null; do sleep 2; done
 # The pods may be rolling meanwhile.
 echo default.api.timeout.ms=120000 >>/run/kavka/default.properties
 
-if [ -n "$1" ]; then store_healing_mode "$1"; fi
+healing=$1
 shift
+
+finish() {
+  if [ -n "$healing" ]; then store_healing_mode "$healing"; fi
+  exit 0
+}
 
 # add_acls MODE [FLAG... ;]...: adds the ACLs unless MODE is --dry-run. It prints a line of flags for each single
 # one, separated by tabs.
@@ -57,7 +63,7 @@ for file in /mnt/users/*; do
 done
 add_acls --force "$@" >/dev/null
 echo "The values have $(sort -u /tmp/wanted | wc -l) ACLs."
-if ! was_founded; then exit 0; fi
+if ! was_founded; then finish; fi
 
 # Lists of flags overlap, so single ACLs are compared. One that stays is never missing, not even for a moment.
 mapfile -t old_flags </mnt/applied/acls
@@ -78,3 +84,4 @@ for user in "${old_users[@]}"; do
   credentials=$(kavka configs --describe --user "$user")
   if [[ $credentials == *SCRAM-SHA-512* ]]; then kavka configs --alter --user "$user" --delete-config SCRAM-SHA-512; fi
 done
+finish
