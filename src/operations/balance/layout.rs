@@ -141,6 +141,11 @@ impl Layout {
         self.broker(replica.broker)?.disks.get(replica.disk?)
     }
 
+    /// True unless the partition's move lacks a leader to copy from, or a broker to copy to.
+    pub(super) fn can_end(&self, partition: &PartitionLayout) -> bool {
+        partition.leader.is_some() && partition.adding.iter().all(|id| self.is_live(*id))
+    }
+
     /// True if the broker would delete records of the partition that one of its replicas keeps.
     pub(super) fn would_keep_less(&self, broker: i32, partition: &PartitionLayout) -> bool {
         let Some(retentions) = self.retentions.get(&partition.name.topic) else {

@@ -1,6 +1,6 @@
 //! Asks a cluster for its layout.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use super::layout::{Broker, Disk, Drain, Layout, PartitionLayout, Replica};
 use super::retention;
 use kavka_cluster_client::admin::log_dirs::LogDir;
 use kavka_cluster_client::admin::reassignments::Reassignment;
-use kavka_cluster_client::{Cluster, ClusterError, Metadata, Node, Partition};
+use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Node, Partition};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
-use kavka_concepts::node_report::NodeReport;
+use kavka_concepts::node_report::{NodeReport, TroubleKind};
 use kavka_protocol::ErrorCode;
 use kavka_shell::{ToolResult, fail};
 
@@ -75,19 +75,62 @@ pub async fn look_to_plan(cluster: &Cluster) -> ToolResult<Layout> {
     let mut layout = look(cluster).await?;
     let impatient = impatient(cluster, BROKER_TIMEOUT);
     retention::add_to(&mut layout, &impatient).await?;
-    layout.in_maintenance = impatient.node_report().await?.unwrap_or_default().in_maintenance;
+    let report = impatient.node_report().await.ok().flatten();
+    layout.in_maintenance = report.unwrap_or_default().in_maintenance;
     Ok(layout)
 }
 
 /// The reports of those brokers that give one soon.
 pub async fn reports(cluster: &Cluster) -> BTreeMap<i32, NodeReport> {
-    let impatient = &impatient(cluster, REPORT_TIMEOUT);
-    let ask = |node: Node| async move {
-        let report = impatient.only_at(node.address).node_report().await;
-        Some((node.id, report.ok()??))
-    };
-    let answers = join_all(cluster.last_listed_nodes().into_iter().map(ask)).await;
-    answers.into_iter().flatten().collect()
+    let answers = ask_for_reports(&impatient(cluster, REPORT_TIMEOUT), |_| true).await;
+    answers
+        .into_iter()
+        .filter_map(|(id, report)| Some((id, report.ok()??)))
+        .collect()
+}
+
+/// Fails if a live broker does not answer, because its silence must not pass for a lack of damage.
+pub(super) async fn all_reports(cluster: &Cluster, layout: &Layout) -> ToolResult<BTreeMap<i32, NodeReport>> {
+    let mut reports = BTreeMap::new();
+    for (id, report) in ask_for_reports(&impatient(cluster, BROKER_TIMEOUT), |id| layout.is_live(id)).await {
+        reports.extend(report?.map(|report| (id, report)));
+    }
+    Ok(reports)
+}
+
+/// The partitions of which a broker cannot serve some records, each with that broker.
+pub(super) fn damage(reports: &BTreeMap<i32, NodeReport>) -> BTreeSet<(TopicPartition, i32)> {
+    let mut damage = BTreeSet::new();
+    for (id, report) in reports {
+        damage.extend(damaged_ranges(report).map(|(name, _)| (name, *id)));
+    }
+    damage
+}
+
+async fn ask_for_reports(
+    cluster: &Cluster,
+    is_asked: impl Fn(i32) -> bool,
+) -> Vec<(i32, ClusterResult<Option<NodeReport>>)> {
+    let nodes = cluster
+        .last_listed_nodes()
+        .into_iter()
+        .filter(|it| is_asked(it.id));
+    join_all(nodes.map(async |node| (node.id, cluster.only_at(node.address).node_report().await))).await
+}
+
+/// The partition of each range that a broker cannot serve. It comes with the range's end, unless that is a
+/// gap, which fetches skip.
+pub(super) fn damaged_ranges(report: &NodeReport) -> impl Iterator<Item = (TopicPartition, Option<i64>)> {
+    report.troubles.iter().filter_map(|trouble| match &trouble.kind {
+        TroubleKind::DamagedRange {
+            partition,
+            end_offset,
+            is_gap,
+            is_in_store: None | Some(false),
+            ..
+        } => Some((partition.into(), (!is_gap).then_some(*end_offset))),
+        _ => None,
+    })
 }
 
 fn impatient(cluster: &Cluster, timeout: Duration) -> Cluster {

@@ -106,7 +106,7 @@ pub(super) struct Pace {
     pub(super) moves_per_broker: usize,
     /// With `None`, the `Pacer` chooses the rate.
     pub(super) bytes_per_second: Option<u64>,
-    /// How many changes may start at one look.
+    /// How many changes that move a replica may start at one look.
     pub(super) starts_max: usize,
     /// A move does not start if it would fill a disk further.
     pub(super) fill_percent_max: u64,
@@ -174,6 +174,11 @@ impl<'a, S: Site> Executor<'a, S> {
             is_unthrottled: false,
             tally: Tally::default(),
         }
+    }
+
+    /// For a site whose reads never lag behind its writes.
+    pub(super) fn forget_writes(&mut self) {
+        self.last_writes.clear();
     }
 
     /// The rate that the pacer finds right for our moves now.

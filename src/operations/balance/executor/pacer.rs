@@ -147,7 +147,8 @@ impl Pacer {
         self.stored_bytes = stored_bytes;
         let lagging = layout.partitions.iter().flat_map(|partition| {
             let is_excused = |id| partition.isr.contains(id) || partition.adding.contains(id);
-            let online = partition.all_replicas().filter(|replica| !replica.is_offline);
+            // A replica that is being removed leaves the ISR when its move ends.
+            let online = partition.replicas.iter().filter(|replica| !replica.is_offline);
             let ids = online
                 .map(|replica| &replica.broker)
                 .filter(move |id| !is_excused(*id));

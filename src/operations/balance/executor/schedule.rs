@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::journal::Journal;
-use super::{Pace, Refusals};
+use super::{PARTITIONS_PER_REQUEST, Pace, Refusals};
 use crate::layout::{Drain, Layout, PartitionLayout};
 use crate::planner::{Change, Place};
 use kavka_collections::stable_sort::CollectByInsert;
@@ -56,7 +56,7 @@ impl<'a> Schedule<'a> {
     pub(crate) fn take_next(&mut self, layout: &Layout, has_running_moves: bool) -> Vec<&'a Change> {
         let (mut usage, mut starting) = (Usage::of(layout), Vec::new());
         let Pace {
-            starts_max,
+            starts_max: mut starts_left,
             fill_percent_max,
             ..
         } = self.pace;
@@ -71,8 +71,9 @@ impl<'a> Schedule<'a> {
             let (brokers, weight) = (busy_brokers(partition, change), weight(partition));
             let is_free = |id: &i32| usage.weights.get(id).unwrap_or(&0) + weight <= weight_max;
             let is_only_move = !has_running_moves && starting.is_empty();
-            let is_within_limits =
-                starting.len() < starts_max && (is_only_move || brokers.iter().all(is_free));
+            let is_within_limits = starting.len() < PARTITIONS_PER_REQUEST
+                && (change.moves.is_empty() || starts_left > 0)
+                && (is_only_move || brokers.iter().all(is_free));
             if is_within_limits
                 && targets().all(|to| usage.has_room(layout, to, partition.bytes, fill_percent_max))
             {
@@ -80,6 +81,7 @@ impl<'a> Schedule<'a> {
                 for to in targets() {
                     usage.add_arrival(to.broker, disk_at(layout, to), partition.bytes);
                 }
+                starts_left -= usize::from(!change.moves.is_empty());
                 starting.push(change);
             } else {
                 self.waiting.push(change);
@@ -200,9 +202,8 @@ impl Usage {
 pub(super) fn awaited<'a>(layout: &'a Layout, journal: &Journal, drain: &Drain) -> Vec<&'a PartitionLayout> {
     let is_awaited = |partition: &&PartitionLayout| {
         let is_ours = journal.started.contains_key(&partition.name);
-        let can_end = partition.leader.is_some() && partition.adding.iter().all(|id| layout.is_live(*id));
         is_ours
-            || (can_end
+            || (layout.can_end(partition)
                 && partition
                     .all_replicas()
                     .any(|replica| drain.covers(layout, replica)))
@@ -217,7 +218,7 @@ pub(super) fn awaited<'a>(layout: &'a Layout, journal: &Journal, drain: &Drain) 
 
 /// Whether a replica from before the reassignment is in sync. Without one, a revert by a controller that may
 /// elect uncleanly would delete the only replicas with all records.
-pub(super) fn has_old_copy(partition: &PartitionLayout, isr: &[i32]) -> bool {
+pub(crate) fn has_old_copy(partition: &PartitionLayout, isr: &[i32]) -> bool {
     let mut old = partition
         .all_replicas()
         .filter(|it| !partition.adding.contains(&it.broker));

@@ -3,9 +3,11 @@
 //! A plan is kept until it is carried out, because its steps are sound only together: after half of a swap, a
 //! new plan might move the same replica back. It is dropped as soon as its tasks may not go on.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::filling::Filling;
 use super::needs::{self, Need, Standing};
 use super::watch::{Condition, Times, Watch};
 use super::{Survey, Task};
@@ -13,10 +15,10 @@ use crate::executor::journal::Journal;
 use crate::executor::progress::left_bytes;
 use crate::executor::schedule::Schedule;
 use crate::executor::{Pace, Refusals};
-use crate::layout::{Drain, FILL_PERCENT, FULL_PERCENT, PartitionLayout};
+use crate::layout::{Drain, FILL_PERCENT, FULL_PERCENT, Layout, PartitionLayout};
 use crate::planner::{self, Bounds, Change, Goal, Plan, Scope};
+use crate::survey::damage;
 use kavka_concepts::TopicPartition;
-use kavka_concepts::node_report::TroubleKind;
 use kavka_concepts::self_healing::{HealingMode, HealingPurpose, HealingStage};
 
 /// A config holds 32,767 characters. The journal must fit with the moves that have just ended and those that
@@ -67,10 +69,9 @@ pub(super) struct Decider {
     attempts: BTreeMap<Kind, Attempt>,
     /// The tasks that have moves, whether these run or wait.
     active: BTreeSet<Task>,
-    /// The brokers whose fill was interrupted.
-    unfinished: BTreeSet<i32>,
-    /// The last result of `needs::underfilled`, with the shape and the time of its survey.
-    underfilled: Option<(Shape, Duration, BTreeSet<i32>)>,
+    filling: Filling,
+    /// Our copies between the disks of a broker that is down, with that broker. It resumes them by itself.
+    interrupted: BTreeMap<TopicPartition, i32>,
     /// The partitions that were ours to change after the last round.
     ours: BTreeSet<TopicPartition>,
 }
@@ -120,7 +121,7 @@ impl Decider {
         for task @ (purpose, id) in &(tasks - &self.active) {
             match purpose {
                 HealingPurpose::RebuildBroker => self.watch.count_as_old(Condition::Dead(*id)),
-                HealingPurpose::Fill => drop(self.unfinished.insert(*id)),
+                HealingPurpose::Fill => self.filling.count_plan(*id),
                 HealingPurpose::RebuildDisk | HealingPurpose::RelieveDisk => {}
             }
             self.active.insert(*task);
@@ -128,27 +129,30 @@ impl Decider {
     }
 
     /// `passed` is the time since the last survey, and `refusals` are those of the moves that were started
-    /// then. `journal` still has the moves that have ended since.
+    /// then. The moves that have ended since are taken out of `journal`.
     pub(super) fn decide<'a>(
         &mut self,
         survey: &'a Survey,
         passed: Duration,
-        journal: &Journal,
+        journal: &mut Journal,
         refusals: Refusals,
     ) -> Decision<'a> {
-        let (layout, mut journal) = (&survey.layout, journal.clone());
-        self.ours.extend(journal.started.keys().cloned());
-        journal.forget_finished(layout);
-        self.watch.observe(survey, passed, &journal, &self.ours);
+        self.update_journal(&survey.layout, journal);
+        self.watch.observe(survey, passed, journal, &self.ours);
         self.note_refusals(refusals);
-        let running = journal.running(layout);
+        let running = journal.running(&survey.layout);
         let can_end = |it: &&PartitionLayout| {
             it.leader.is_some() && !self.watch.holds(&Condition::Stuck(it.name.clone()))
         };
         let is_busy = running.iter().any(can_end);
+        let (cancelling, survey) = self.give_up_moves(survey, &running);
+        let survey = &*survey;
         self.end_tasks(survey, &running);
-        let to_fill = self.brokers_to_fill(survey, is_busy);
-        let mut needs = needs::find(survey, &self.watch, &to_fill);
+        if survey.orders.mode != HealingMode::Off {
+            self.filling
+                .update(survey, &mut self.watch, is_busy || self.course.is_some());
+        }
+        let mut needs = needs::find(survey, &self.watch, &self.filling.found);
         self.drop_course_unless_sound(survey, &needs);
         if survey.orders.mode == HealingMode::Off {
             needs.clear();
@@ -163,15 +167,57 @@ impl Decider {
             .map(|it| &it.name)
             .chain(starting.iter().map(|it| &it.partition));
         self.ours = names.cloned().collect();
-        let cancelling = running
-            .into_iter()
-            .filter(|it| self.is_to_cancel(survey, it))
-            .collect();
         Decision {
             starting,
             cancelling,
             needs,
         }
+    }
+
+    fn update_journal(&mut self, layout: &Layout, journal: &mut Journal) {
+        for name in journal.started.keys() {
+            let broker = self.watch.broker_of_copy(name).filter(|id| !layout.is_live(*id));
+            self.interrupted.extend(broker.map(|id| (name.clone(), id)));
+        }
+        self.ours
+            .extend(journal.started.keys().chain(self.interrupted.keys()).cloned());
+        self.interrupted.retain(|name, id| {
+            let partition = layout.partition(name).filter(|it| it.brokers().contains(id));
+            if let Some(partition) = partition.filter(|it| layout.is_live(*id) && !it.is_reassigning()) {
+                journal.started.insert(name.clone(), partition.brokers());
+            }
+            partition.is_some() && !layout.is_live(*id)
+        });
+        journal.forget_finished(layout);
+    }
+
+    /// Returns the moves to cancel. A move that is stuck but must not be cancelled needs another target. So
+    /// this also returns the survey in which it seems to have ended, and a rebuild takes it up from there.
+    fn give_up_moves<'a>(
+        &self,
+        survey: &'a Survey,
+        running: &[&'a PartitionLayout],
+    ) -> (Vec<&'a PartitionLayout>, Cow<'a, Survey>) {
+        let (settling, damage) = (Times::of(&survey.orders).settling, damage(&survey.reports));
+        let (mut cancelling, mut seen) = (Vec::new(), Cow::Borrowed(survey));
+        for &partition in running {
+            let stuck = Condition::Stuck(partition.name.clone());
+            let is_stuck = self.watch.time_left(&stuck, settling).is_zero();
+            // A new replica cannot fetch past damage, and it would copy a gap.
+            let has_damaged_leader = partition
+                .leader
+                .is_some_and(|id| damage.contains(&(partition.name.clone(), id)));
+            let is_unwanted = is_stuck || has_damaged_leader || survey.orders.mode != HealingMode::On;
+            if is_unwanted && may_cancel(partition) {
+                cancelling.push(partition);
+            } else if is_stuck {
+                let all = &mut seen.to_mut().layout.partitions;
+                if let Some(ended) = all.iter_mut().find(|it| it.name == partition.name) {
+                    (ended.adding, ended.removing) = (Vec::new(), Vec::new());
+                }
+            }
+        }
+        (cancelling, seen)
     }
 
     fn note_refusals(&mut self, refusals: Refusals) {
@@ -193,29 +239,11 @@ impl Decider {
         for task @ (purpose, id) in self.active.clone() {
             if amount(task, self.waiting(), running).0 == 0 {
                 self.active.remove(&task);
-                if purpose != HealingPurpose::Fill || !self.unfinished.contains(&id) {
+                if purpose != HealingPurpose::Fill {
                     self.watch.end_turn(id, Times::of(&survey.orders));
                 }
             }
         }
-    }
-
-    /// The search needs a plan, so its result is kept while moves run or the cluster stays as it is.
-    fn brokers_to_fill(&mut self, survey: &Survey, is_busy: bool) -> BTreeSet<i32> {
-        let unfinished = self.unfinished.iter().map(|id| (HealingPurpose::Fill, *id));
-        let (shape, now) = (Shape::of(survey, unfinished.collect()), self.now());
-        if let Some((then, at, found)) = &self.underfilled
-            && (is_busy || self.course.is_some() || (*then == shape && now - *at < survey.orders.delay))
-        {
-            return found & &survey.layout.live_brokers();
-        }
-        let found = needs::underfilled(survey, &self.unfinished);
-        // While a broker is down, a plan leaves its partitions alone, and so cannot tell what is missing.
-        if !is_busy && survey.layout.brokers.iter().all(|it| it.is_live) {
-            self.unfinished.retain(|id| found.contains(id));
-        }
-        self.underfilled = Some((shape, now, found.clone()));
-        found
     }
 
     fn drop_course_unless_sound(&mut self, survey: &Survey, needs: &[Need]) {
@@ -246,10 +274,6 @@ impl Decider {
     fn drop_course(&mut self) {
         if let Some(course) = self.course.take() {
             self.attempts.remove(&course.kind);
-            if course.kind == Kind::Fill {
-                let active = course.tasks.intersection(&self.active);
-                self.unfinished.extend(active.map(|(_, id)| *id));
-            }
         }
     }
 
@@ -284,11 +308,19 @@ impl Decider {
         let (mut outcomes, mut tasks) = (BTreeMap::new(), BTreeSet::new());
         for &task in &shape.tasks {
             let outcome = match amount(task, &plan.changes, &[]) {
-                (0, _) => Standing::waiting(lack_of_moves(kind, &plan)),
+                (0, _) => {
+                    if kind == Kind::Fill {
+                        self.filling.count_empty_plan(task.1);
+                    }
+                    Standing::waiting(lack_of_moves(kind, &plan))
+                }
                 (partitions, bytes) if survey.orders.mode == HealingMode::DryRun => {
                     Standing::Known(HealingStage::Proposed { partitions, bytes })
                 }
                 _ => {
+                    if kind == Kind::Fill {
+                        self.filling.count_plan(task.1);
+                    }
                     tasks.insert(task);
                     Standing::READY
                 }
@@ -300,8 +332,6 @@ impl Decider {
             // The partitions that are nearest to an outage go first.
             let in_sync = |it: &Change| survey.layout.partition(&it.partition).map(|it| it.isr.len());
             plan.changes.sort_by_cached_key(in_sync);
-            self.unfinished
-                .retain(|id| !tasks.contains(&(HealingPurpose::Fill, *id)));
             self.active.extend(tasks);
             let (tasks, waiting) = (shape.tasks.clone(), plan.changes);
             self.course = Some(Course { kind, tasks, waiting });
@@ -329,10 +359,7 @@ impl Decider {
             Kind::Fill => {
                 let filled = ids(HealingPurpose::Fill);
                 // The other brokers that have too little must still rest.
-                let found = self.underfilled.iter().flat_map(|(.., found)| found);
-                bounds
-                    .idle_brokers
-                    .extend(found.filter(|id| !filled.contains(id)));
+                bounds.idle_brokers.extend(&self.filling.found - &filled);
                 bounds.scope = Scope::Around(filled);
             }
         }
@@ -374,22 +401,17 @@ impl Decider {
         }
         starting
     }
+}
 
-    /// A cancellation deletes the new replicas. That is not safe if one is in sync and an old one is not.
-    fn is_to_cancel(&self, survey: &Survey, partition: &PartitionLayout) -> bool {
-        let stuck = Condition::Stuck(partition.name.clone());
-        let is_stuck = self
-            .watch
-            .time_left(&stuck, Times::of(&survey.orders).settling)
-            .is_zero();
-        let is_in_sync = |id: i32| partition.isr.contains(&id);
-        let mut old = partition
-            .all_replicas()
-            .filter(|it| !partition.adding.contains(&it.broker));
-        let is_safe =
-            !partition.adding.iter().any(|id| is_in_sync(*id)) || old.all(|it| is_in_sync(it.broker));
-        is_safe && (is_stuck || survey.orders.mode != HealingMode::On)
-    }
+/// A cancellation deletes the new replicas, which is not safe if one is in sync and an old one is not. And
+/// that of a move which has got another target would raise the replication factor.
+fn may_cancel(partition: &PartitionLayout) -> bool {
+    let is_in_sync = |id: &i32| partition.isr.contains(id);
+    let mut old = partition
+        .all_replicas()
+        .filter(|it| !partition.adding.contains(&it.broker));
+    let keeps_copies = !partition.adding.iter().any(is_in_sync) || old.all(|it| is_in_sync(&it.broker));
+    keeps_copies && partition.adding.len() == partition.removing.len()
 }
 
 fn ready_tasks(needs: &[Need], kind: Kind) -> BTreeSet<Task> {
@@ -403,17 +425,7 @@ fn ready_tasks(needs: &[Need], kind: Kind) -> BTreeSet<Task> {
 /// The partitions to leave alone. If a broker's replica is damaged, any other may be the last sound one. A
 /// fill does not add to the work of a partition that has a replica out of sync.
 fn held(survey: &Survey, kind: Kind) -> BTreeSet<TopicPartition> {
-    let mut held = BTreeSet::new();
-    for trouble in survey.reports.values().flat_map(|it| &it.troubles) {
-        if let TroubleKind::DamagedRange {
-            partition,
-            is_in_store: None | Some(false),
-            ..
-        } = &trouble.kind
-        {
-            held.insert(partition.into());
-        }
-    }
+    let mut held = BTreeSet::from_iter(damage(&survey.reports).into_iter().map(|(name, _)| name));
     if kind == Kind::Fill {
         let lagging = survey
             .layout

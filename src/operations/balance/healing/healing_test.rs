@@ -99,7 +99,7 @@ impl Model {
             self.refresh();
             let decision = self
                 .decider
-                .decide(&self.survey, ROUND, &self.journal, Refusals::new());
+                .decide(&self.survey, ROUND, &mut self.journal, Refusals::new());
             let tasks = decision
                 .needs
                 .into_iter()
@@ -159,7 +159,7 @@ fn return_of_a_broker_or_a_frozen_healer_does_not_shorten_the_delay() {
     model.run_minutes(1);
     model
         .decider
-        .decide(&model.survey, ROUND * 600, &model.journal, Refusals::new());
+        .decide(&model.survey, ROUND * 600, &mut model.journal, Refusals::new());
     assert_eq!(model.run_minutes(25), 0);
 }
 
@@ -328,7 +328,7 @@ fn own_move_is_cancelled_if_it_is_off_or_the_target_is_dead_unless_that_costs_a_
         let mut round = || {
             model
                 .decider
-                .decide(&model.survey, ROUND, &model.journal, Refusals::new())
+                .decide(&model.survey, ROUND, &mut model.journal, Refusals::new())
                 .cancelling
                 .len()
         };
@@ -353,4 +353,83 @@ fn stored_journal_cannot_name_other_configs() {
         (stored.revision, names),
         (3, vec!["leader.replication.throttled.replicas"])
     );
+}
+
+/// Its partition 0 is on the dead brokers 1 and 2, and is being rebuilt on 3 and on the dead broker 4.
+fn with_stuck_rebuild() -> Model {
+    let mut model = Model::new(12, 12, None);
+    model.survey.layout.partitions.truncate(1);
+    model.survey.layout.partitions[0] = partition("t", 0, GIB, &[0, 3, 4]);
+    model.set_running(4, false);
+    model.refresh();
+    let moving = &mut model.survey.layout.partitions[0];
+    moving.removing = partition("t", 0, GIB, &[1, 2]).replicas;
+    moving.adding = vec![3, 4];
+    model
+}
+
+#[test]
+fn stuck_move_that_has_made_a_copy_gets_another_target() {
+    let mut model = with_stuck_rebuild();
+    model
+        .journal
+        .started
+        .insert(model.survey.layout.partitions[0].name.clone(), vec![0, 3, 4]);
+    let mut rounds = (0..70).map(|_| {
+        model
+            .decider
+            .decide(&model.survey, ROUND, &mut model.journal, Refusals::new())
+    });
+    let decision = rounds
+        .find(|it| it.starting.len() + it.cancelling.len() > 0)
+        .unwrap();
+    assert_eq!(
+        (&decision.starting[0].before, decision.cancelling.len()),
+        (&vec![0, 3, 4], 0)
+    );
+    assert!(!decision.starting[0].after.contains(&4));
+}
+
+#[test]
+fn persons_move_to_a_dead_broker_holds_only_its_own_partition() {
+    let mut model = with_dead(5, None, &[0]);
+    model.survey.layout.partitions[0].adding.push(0);
+    model.run_minutes(100);
+    assert_eq!(model.count(0), 1);
+    model.assert_waits("t-0 is being moved already");
+}
+
+#[test]
+fn fill_that_has_lost_some_changes_goes_on() {
+    let mut model = Model::new(4, 3, None);
+    let mut has_lost = false;
+    for _ in 0..40 {
+        model.refresh();
+        let mut starting = model
+            .decider
+            .decide(&model.survey, ROUND, &mut model.journal, Refusals::new())
+            .starting;
+        if !has_lost && !starting.is_empty() {
+            starting.retain(|it| it.moves.is_empty());
+            has_lost = true;
+        }
+        model.survey.layout = applied(&model.survey.layout, &starting);
+    }
+    assert_eq!(model.count(3), 18);
+}
+
+#[test]
+fn own_copy_between_disks_stays_its_own_across_a_restart() {
+    let mut model = Model::new(4, 4, None);
+    let name = model.survey.layout.partitions[0].name.clone();
+    model.journal.started.insert(name.clone(), vec![0, 1, 2]);
+    for is_running in [true, false, false, true] {
+        model.set_running(0, is_running);
+        model.refresh();
+        model.survey.layout.partitions[0].replicas[0].future = is_running.then_some((0, 1));
+        model
+            .decider
+            .decide(&model.survey, ROUND, &mut model.journal, Refusals::new());
+        assert_eq!(model.journal.started.contains_key(&name), is_running);
+    }
 }

@@ -3,6 +3,7 @@
 //! ```text
 //! watch      what the rounds have seen, and for how long
 //! needs      what is to be done, when, and why not
+//! filling    which brokers have too little
 //! decision   which moves start and which are cancelled in a round
 //! site       the executor's door to the cluster, with the journal in a cluster-wide config
 //! telling    the log lines and the audit trail
@@ -16,6 +17,7 @@
 //! revision of the journal on which it rests, and the controller refuses it if that is no longer the last.
 
 mod decision;
+mod filling;
 mod needs;
 mod site;
 mod telling;
@@ -36,6 +38,7 @@ use kavka_activity::healing_link::{HealingLink, HealingOrders};
 use kavka_client::{Address, Connector};
 use kavka_cluster_client::{ClientSettings, Cluster};
 use kavka_concepts::activity::changes::Change;
+use kavka_concepts::node_report::TroubleKind;
 use kavka_concepts::self_healing::{HEALER_CLIENT_ID, HealingMode, HealingPurpose, HealingReport};
 use kavka_io::clock::Clock;
 use kavka_shell::ToolResult;
@@ -115,6 +118,21 @@ fn has_work(orders: &HealingOrders) -> bool {
     orders.is_elected && (orders.mode != HealingMode::Off || has_leftovers())
 }
 
+/// A disk may refuse appends although it has free bytes: for lack of inodes, under a quota, or because of
+/// `kavka.log.min.free.bytes`. A move to it would never end, so it counts as having no room at all.
+fn heed_full_disks(layout: &mut Layout, reports: &Reports) {
+    for broker in &mut layout.brokers {
+        for trouble in reports.get(&broker.id).into_iter().flat_map(|it| &it.troubles) {
+            if let TroubleKind::DiskFull { path, .. } = &trouble.kind
+                && let Some(disk) = broker.disks.iter_mut().find(|it| it.path == *path)
+                && let Some(total_bytes) = disk.total_bytes
+            {
+                disk.other_bytes = total_bytes.saturating_sub(disk.replica_bytes);
+            }
+        }
+    }
+}
+
 impl Term<'_> {
     fn orders(&self) -> HealingOrders {
         self.link.orders.borrow().clone()
@@ -181,13 +199,16 @@ impl Term<'_> {
     async fn survey(&self, cluster: &Cluster) -> ToolResult<Survey> {
         cluster.prefer(self.own_address.clone());
         let registered = cluster.registrations_with_fenced().await?.nodes;
+        let mut layout = survey::look_to_plan(cluster).await?;
+        let reports = survey::all_reports(cluster, &layout).await?;
+        heed_full_disks(&mut layout, &reports);
         Ok(Survey {
-            layout: survey::look_to_plan(cluster).await?,
+            layout,
             registered: registered
                 .into_iter()
                 .map(|it| (it.node.id, it.node.rack))
                 .collect(),
-            reports: survey::reports(cluster).await,
+            reports,
             orders: self.orders(),
         })
     }
@@ -205,10 +226,13 @@ impl Term<'_> {
             .replace(Instant::now())
             .map(|then| then.elapsed());
         let refusals = std::mem::take(&mut executor.tally.refusals);
-        let decision = self
-            .decider
-            .decide(survey, passed.unwrap_or_default(), &executor.journal, refusals);
-        executor.journal.forget_finished(layout);
+        let decision = self.decider.decide(
+            survey,
+            passed.unwrap_or_default(),
+            &mut executor.journal,
+            refusals,
+        );
+        executor.forget_writes();
         site.set_tasks(self.decider.tasks());
         executor.revert(layout, &decision.cancelling).await?;
         // A cancellation that is refused is tried again, and is no reason to give up a plan.

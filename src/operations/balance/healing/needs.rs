@@ -7,7 +7,7 @@ use super::watch::{self, Condition, Times, Watch};
 use super::{Survey, Task};
 use crate::MIN_DIFFERENCE_BYTES;
 use crate::layout::{Broker, Disk, Drain, Layout, PartitionLayout};
-use crate::planner::{self, Bounds, Wishes};
+use crate::planner::Wishes;
 use kavka_concepts::self_healing::{HealingPurpose, HealingStage, HealingTask};
 
 #[derive(Debug, Clone, PartialEq)]
@@ -56,7 +56,6 @@ pub(super) fn wishes(drain: Drain) -> Wishes {
     }
 }
 
-/// `to_fill` has the brokers that [`underfilled`] has found.
 pub(super) fn find(survey: &Survey, watch: &Watch, to_fill: &BTreeSet<i32>) -> Vec<Need> {
     let (layout, times) = (&survey.layout, Times::of(&survey.orders));
     let mut found = Vec::new();
@@ -88,7 +87,11 @@ pub(super) fn find(survey: &Survey, watch: &Watch, to_fill: &BTreeSet<i32>) -> V
             check_other_brokers(layout, id).map(|()| time_left),
         );
     }
-    for broker in layout.brokers.iter().filter(|it| watch::has_full_disk(it)) {
+    for broker in layout
+        .brokers
+        .iter()
+        .filter(|it| it.disks.iter().any(watch::is_full))
+    {
         // Replicas that have left a disk take their space until they are deleted.
         let time = times.settling.saturating_add(survey.orders.deletion_delay);
         add(
@@ -126,7 +129,7 @@ fn check_other_brokers(layout: &Layout, id: i32) -> Result<(), String> {
     }
 }
 
-fn is_open(broker: &Broker) -> bool {
+pub(super) fn is_open(broker: &Broker) -> bool {
     broker.disks.iter().any(Disk::is_open)
 }
 
@@ -146,46 +149,4 @@ fn time_until_steady(survey: &Survey, watch: &Watch) -> Result<Duration, String>
         }
     }
     Ok(longest)
-}
-
-/// The brokers that have under three quarters of the replicas that a balance would give them, or a disk with
-/// under a quarter of its bytes. Smaller differences are left alone, since a person may have made them. The
-/// brokers whose fill is `unfinished` count as long as they would gain anything.
-pub(super) fn underfilled(survey: &Survey, unfinished: &BTreeSet<i32>) -> BTreeSet<i32> {
-    let layout = &survey.layout;
-    let has_few = |now: usize, due: usize| now * 4 < due * 3;
-    let is_nearly_empty = |now: u64, due: u64| now < due / 4;
-    // A plan takes seconds in a large cluster, so none is made unless some broker or disk is far behind.
-    let open = || layout.brokers.iter().filter(|it| is_open(it));
-    let counts = || open().map(|it| it.disks.iter().map(|disk| disk.replica_count).sum::<usize>());
-    let has_uneven_disks = |broker: &Broker| {
-        let sizes = || {
-            broker
-                .disks
-                .iter()
-                .filter(|it| it.is_open())
-                .map(|it| it.replica_bytes)
-        };
-        is_nearly_empty(sizes().min().unwrap_or(0), sizes().max().unwrap_or(0))
-    };
-    let is_uneven = has_few(counts().min().unwrap_or(0), counts().max().unwrap_or(0));
-    if !is_uneven && !open().any(has_uneven_disks) && unfinished.is_empty() {
-        return BTreeSet::new();
-    }
-    let plan = planner::plan_within(layout, &wishes(Drain::default()), &Bounds::default());
-    let mut found = BTreeSet::new();
-    for ((broker, [before, after]), disks) in layout.brokers.iter().zip(&plan.loads).zip(&plan.disk_bytes) {
-        let mut disks = disks.iter().filter(|_| broker.disks.len() > 1);
-        let is_underfilled = match unfinished.contains(&broker.id) {
-            true => before.replicas < after.replicas || disks.any(|[now, due]| now < due),
-            false => {
-                has_few(before.replicas, after.replicas)
-                    || disks.any(|[now, due]| is_nearly_empty(*now, *due))
-            }
-        };
-        if is_underfilled {
-            found.insert(broker.id);
-        }
-    }
-    found
 }

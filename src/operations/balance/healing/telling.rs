@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kavka_activity::healing_link::HealingLink;
 use kavka_concepts::activity::changes::{Actor, Change, ChangeOutcome, Deed, ResourceKind};
-use kavka_concepts::self_healing::{HEALER_CLIENT_ID, HealingReport, HealingStage, HealingTask};
+use kavka_concepts::self_healing::{HEALER_CLIENT_ID, HealingMode, HealingReport, HealingStage, HealingTask};
 use kavka_shell::units::{bytes, counted, duration};
 use kavka_telemetry::{debug, info};
 
@@ -36,7 +36,9 @@ impl<'a> Teller<'a> {
         for old in &self.tasks {
             let new = report.tasks.iter().find(|it| is_same(it, old));
             match (&old.stage, new) {
-                (HealingStage::Running { .. }, None) => self.record(old, "has ended".to_owned()),
+                (HealingStage::Running { .. }, None) if report.mode == HealingMode::On => {
+                    self.record(old, "has ended".to_owned())
+                }
                 (_, None) => self.record(old, "is dropped".to_owned()),
                 _ => {}
             }
@@ -75,7 +77,7 @@ impl<'a> Teller<'a> {
                 action: "self-healing".to_owned(),
                 kind: ResourceKind::Node,
                 name: task.broker.to_string(),
-                values: vec![(task.aim(), news)],
+                values: vec![("task".to_owned(), format!("{}: {news}", task.aim()))],
                 ..Deed::default()
             },
             outcome: ChangeOutcome::Done,
@@ -91,7 +93,7 @@ fn news(stage: &HealingStage, now_ms: i64) -> String {
     match stage {
         HealingStage::Due { at_ms } => {
             let left = Duration::from_millis(at_ms.saturating_sub(now_ms).unsigned_abs());
-            format!("begins in {}", duration(left))
+            format!("begins in {}", duration(left.max(Duration::from_secs(1))))
         }
         HealingStage::Waiting { reason } => format!("waits. {reason}"),
         HealingStage::Running { partitions, bytes } => format!("moves {}", amount(partitions, bytes)),

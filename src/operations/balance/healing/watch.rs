@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::Survey;
 use crate::executor::journal::Journal;
-use crate::layout::{BRIM_PERCENT, Broker, FULL_PERCENT, Layout, PartitionLayout, Replica};
+use crate::layout::{BRIM_PERCENT, Disk, FULL_PERCENT, Layout, PartitionLayout};
 use kavka_activity::healing_link::HealingOrders;
 use kavka_concepts::TopicPartition;
 use kavka_shell::units::{counted, listed};
@@ -35,7 +35,7 @@ pub(super) enum Condition {
     /// The broker is down, has replicas and is not in maintenance, and not too many others are down.
     Dead(i32),
     DiskFailed(i32),
-    /// A disk of the broker is nearly full, and nothing has left the broker since the last round.
+    /// A disk of the broker is nearly full, and little has left it meanwhile.
     DiskFull(i32),
     /// This move of ours cannot end.
     Stuck(TopicPartition),
@@ -59,6 +59,8 @@ pub(super) struct Watch {
     ages: BTreeMap<Condition, Duration>,
     previous: Layout,
     rests: BTreeMap<i32, Rest>,
+    /// The bytes that have left the full disks of each broker. They take their space until they are deleted.
+    shed_bytes: BTreeMap<i32, u64>,
 }
 
 impl Times {
@@ -95,7 +97,7 @@ impl Watch {
         // A longer gap means that this process stood still.
         let passed = passed.min(times.settling.saturating_add(times.request_timeout * 4));
         self.now = self.now.saturating_add(passed);
-        let (shedding, has_person_moved) = self.compare(layout, ours, times);
+        let has_person_moved = self.compare(layout, ours, times);
         let outage = outage(survey);
         let mut holding = Vec::new();
         if outage.is_none() {
@@ -112,11 +114,15 @@ impl Watch {
         }
         holding.extend(layout.live_brokers().into_iter().map(Condition::Up));
         holding.extend(with_failed_disks(layout).into_iter().map(Condition::DiskFailed));
-        let full = layout
-            .brokers
-            .iter()
-            .filter(|it| has_full_disk(it) && !shedding.contains(&it.id));
-        holding.extend(full.map(|it| Condition::DiskFull(it.id)));
+        let mut shed_bytes = std::mem::take(&mut self.shed_bytes);
+        for broker in &layout.brokers {
+            let shed = shed_bytes.remove(&broker.id).unwrap_or(0);
+            let mut full = broker.disks.iter().filter(|it| is_full(it));
+            if full.any(|it| Some(shed.saturating_mul(100)) < it.total_bytes) {
+                holding.push(Condition::DiskFull(broker.id));
+                self.shed_bytes.insert(broker.id, shed);
+            }
+        }
         let stuck = journal
             .running(layout)
             .into_iter()
@@ -132,30 +138,24 @@ impl Watch {
         self.previous = layout.clone();
     }
 
-    /// Returns the brokers that replicas are leaving or have just left, and whether a person has moved any.
+    /// Notes what has left each disk since the last round, and returns true if a person has moved any of it.
     /// A broker from which a person has taken replicas may be meant to stay empty, and so gets a long rest.
-    fn compare(
-        &mut self,
-        layout: &Layout,
-        ours: &BTreeSet<TopicPartition>,
-        times: Times,
-    ) -> (BTreeSet<i32>, bool) {
-        let (mut shedding, mut has_person_moved) = (BTreeSet::new(), false);
+    fn compare(&mut self, layout: &Layout, ours: &BTreeSet<TopicPartition>, times: Times) -> bool {
+        let mut has_person_moved = false;
         for now in &layout.partitions {
-            shedding.extend(now.removing.iter().map(|it| it.broker));
             let topic = &now.name.topic;
             let before = self.previous.partition(&now.name);
             let before = before.filter(|_| self.previous.topic_ids.get(topic) == layout.topic_ids.get(topic));
             let Some(before) = before else { continue };
-            shedding.extend(before.removing.iter().map(|it| it.broker));
-            for old in &before.replicas {
-                let new = now.replicas.iter().find(|it| it.broker == old.broker);
-                let changes_disk =
-                    |new: &Replica| old.disk.zip(new.disk).is_some_and(|(old, new)| old != new);
-                if new.is_some_and(|new| !changes_disk(new) && new.future.is_none()) {
+            for old in before.all_replicas() {
+                let new = now.all_replicas().find(|it| it.broker == old.broker);
+                if new.is_some_and(|new| old.disk.zip(new.disk).is_none_or(|(old, new)| old == new)) {
                     continue;
                 }
-                shedding.insert(old.broker);
+                if self.previous.disk_of(old).is_some_and(is_full) {
+                    let shed = self.shed_bytes.entry(old.broker).or_default();
+                    *shed = shed.saturating_add(old.bytes);
+                }
                 if !ours.contains(&now.name) && !before.adding.contains(&old.broker) {
                     has_person_moved = true;
                     let rest = self.rests.entry(old.broker).or_default();
@@ -163,7 +163,13 @@ impl Watch {
                 }
             }
         }
-        (shedding, has_person_moved)
+        has_person_moved
+    }
+
+    /// The broker on which the partition was being copied to another disk in the last round.
+    pub(super) fn broker_of_copy(&self, name: &TopicPartition) -> Option<i32> {
+        let mut replicas = self.previous.partition(name)?.replicas.iter();
+        Some(replicas.find(|it| it.future.is_some())?.broker)
     }
 
     /// How much longer the condition must hold until it has lasted for `time`.
@@ -236,7 +242,8 @@ fn moves_of_others(layout: &Layout, journal: &Journal) -> Option<String> {
     let is_of_other = |it: &&PartitionLayout| {
         // For a moment, the controller shows a cancellation as a move that removes what it adds.
         let is_cancelled = !it.adding.is_empty() && it.adding.iter().all(|id| !it.brokers().contains(id));
-        it.is_moving() && !is_cancelled && !journal.started.contains_key(&it.name)
+        // Somebody's move to a broker that has died must not stop all healing for ever.
+        it.is_moving() && layout.can_end(it) && !is_cancelled && !journal.started.contains_key(&it.name)
     };
     let mut others = layout.partitions.iter().filter(is_of_other);
     let first = &others.next()?.name;
@@ -256,9 +263,8 @@ pub(super) fn with_failed_disks(layout: &Layout) -> BTreeSet<i32> {
     ids
 }
 
-pub(super) fn has_full_disk(broker: &Broker) -> bool {
-    let mut disks = broker.disks.iter();
-    disks.any(|disk| disk.replica_bytes > disk.limit(FULL_PERCENT))
+pub(super) fn is_full(disk: &Disk) -> bool {
+    disk.replica_bytes > disk.limit(FULL_PERCENT)
 }
 
 /// True if a replica that the move is to create is offline, or its disk is out of room.
@@ -269,7 +275,13 @@ fn cannot_end(layout: &Layout, partition: &PartitionLayout) -> bool {
             .future
             .map(|(disk, _)| disk)
             .or(replica.disk.filter(|_| is_new));
-        let disk = position.and_then(|it| layout.broker(replica.broker)?.disks.get(it));
-        (is_new && replica.is_offline) || disk.is_some_and(|it| it.replica_bytes > it.limit(BRIM_PERCENT))
+        let disks = layout.broker(replica.broker).map_or(&[][..], |it| &it.disks);
+        let is_at_brim = |it: &Disk| it.replica_bytes >= it.limit(BRIM_PERCENT);
+        let lacks_room = match position {
+            Some(position) => disks.get(position).is_some_and(is_at_brim),
+            // A full disk may not even take the new replica's folder.
+            None => is_new && disks.iter().all(is_at_brim),
+        };
+        (is_new && replica.is_offline) || lacks_room
     })
 }

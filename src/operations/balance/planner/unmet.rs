@@ -96,8 +96,18 @@ fn drain(state: &State<'_>) -> Vec<String> {
             None => {
                 let is_free = |to: &&usize| !state.was_on(index, **to);
                 let free = || state.open.iter().filter(is_free);
+                let has_to_go = |it: &&Slot| {
+                    let broker = it.at.broker;
+                    let is_closed = !state.brokers[broker].is_open;
+                    is_closed && (it.is_drained || state.layout.brokers[broker].is_live)
+                };
                 if free().next().is_none() {
                     format!("{name} is on each broker that takes replicas.")
+                } else if free().count() < state.slots[index].iter().filter(has_to_go).count() {
+                    format!(
+                        "Too few brokers can take the replicas of {name} that must leave together. The \
+                         controller accepts no move that keeps one on a cordoned broker."
+                    )
                 } else if free().all(|to| state.would_keep_less(index, *to)) {
                     format!(
                         "The other brokers would keep the records of {name} for less time. Give the topic a \
