@@ -105,6 +105,10 @@ fn wait_for_replicas(cluster: &Cluster, index: i32, what: &str, holds: impl Fn(&
     });
 }
 
+fn are_same(replicas: &[i32], brokers: &[i32]) -> bool {
+    replicas.len() == brokers.len() && brokers.iter().all(|id| replicas.contains(id))
+}
+
 fn wait_for_assignment(cluster: &Cluster, expected: &[&[i32]]) {
     for (index, expected) in (0..).zip(expected) {
         wait_for_replicas(cluster, index, "the replicas are the old ones", |it| {
@@ -122,7 +126,7 @@ fn wait_for_a_move(cluster: &Cluster, dead: i32) {
 fn wait_until_on(cluster: &Cluster, partitions: i32, brokers: &[i32]) {
     for index in 0..partitions {
         wait_for_replicas(cluster, index, &format!("the replicas are {brokers:?}"), |it| {
-            it.len() == brokers.len() && brokers.iter().all(|id| it.contains(id))
+            are_same(it, brokers)
         });
         cluster.wait_for_isr("orders", index, brokers);
         assert_eq!(cluster.values("orders", index).len(), RECORDS);
@@ -194,7 +198,10 @@ fn off_cancels_the_moves_and_leaves_no_throttle() {
     assert!(has_throttle(&mut cluster));
 
     switch(&cluster, "off");
-    wait_for_assignment(&cluster, &EVEN);
+    // As in Apache Kafka, a cancellation restores the replicas, but not their order.
+    for (index, old) in (0..).zip(EVEN) {
+        wait_for_replicas(&cluster, index, "the move is cancelled", |it| are_same(it, old));
+    }
     wait_until("the throttle is gone", || !has_throttle(&mut cluster));
 }
 
