@@ -36,6 +36,8 @@ SETTINGS = "--set kavka.self.healing.delay.ms=30000 --set log.segment.delete.del
 REST_SECONDS = 15
 # A p99 of fewer records would say too little.
 RECORDS_MIN = 500
+# A machine that is overloaded at rest would hide what the moves cost.
+P99_AT_REST_MAX_MS = 100
 MOVE_SECONDS_MAX = 3 * PATIENCE_SECONDS
 
 
@@ -234,8 +236,9 @@ class Story:
         for n in running:
             share = DATA_BYTES / [RACKS[other] for other in running].count(RACKS[n])
             assert 0.9 < stored[n] / share < 1.1, f"the bytes are {stored}"
-        for counts in (leaders, busy):
-            assert max(counts[n] for n in running) - min(counts[n] for n in running) <= 1, counts
+        assert max(leaders.values()) - min(leaders[n] for n in running) <= 1, f"the leaders are {leaders}"
+        # A plan evens out the leaders of all topics together, and those of one topic only roughly.
+        assert max(busy.values()) <= 1.5 * PARTITIONS / len(running), f"the leaders of orders are {busy}"
 
     def nothing_is_left_to_do(self) -> None:
         kinds = ("--entity-type topics", "--entity-type brokers", "--broker-defaults")
@@ -281,6 +284,7 @@ class Story:
                 faults.append(f"{name}: only {len(took)} records, so raise HEALING_MIB")
             elif name in self.moves and p99 > 2 * usual:
                 faults.append(f"{name}: a p99 of {p99:.1f} ms, and {usual:.1f} ms at rest")
+        assert usual <= P99_AT_REST_MAX_MS, f"the machine is too busy: the p99 at rest is {usual:.0f} ms"
         assert not faults, "; ".join(faults)
 
 
