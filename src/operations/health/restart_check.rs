@@ -17,9 +17,9 @@ use kavka_cluster_client::admin::quorum::Quorum;
 use kavka_cluster_client::admin::replica_sets::ReplicaSet;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Node, Route, Topic};
 use kavka_concepts::HealthQuestion;
-use kavka_protocol::ErrorCode;
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::{optional_value, switch, value};
+use kavka_shell::permissions::may_describe_all_topics;
 use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
@@ -34,8 +34,6 @@ pub(super) const TOOL: Tool = Tool {
 };
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// No ACL names this topic, so a user who may describe it has a permission for all topics.
-const ANY_TOPIC: &str = "any-topic.kavka-restart-check";
 
 fn flags(command: Command) -> Command {
     command
@@ -258,15 +256,9 @@ async fn log_dirs_around(
     own: ClusterResult<Vec<LogDir>>,
     source: &Cluster,
 ) -> ClusterResult<Vec<LogDir>> {
-    if own.is_err() {
-        let metadata = source.metadata(Some(&[ANY_TOPIC])).await?;
-        if metadata
-            .topic(ANY_TOPIC)
-            .is_err_and(|it| it.code() == ErrorCode::TopicAuthorizationFailed)
-        {
-            let reason = "It does not list its replicas, and this user may not describe all topics.";
-            return Err(ClusterError::Unanswered(reason.to_owned()));
-        }
+    if own.is_err() && !may_describe_all_topics(source).await? {
+        let reason = "It does not list its replicas, and this user may not describe all topics.";
+        return Err(ClusterError::Unanswered(reason.to_owned()));
     }
     let others = try_join_all(up_to_date.iter().map(|broker| log_dirs_of(cluster, broker))).await?;
     Ok(others.into_iter().chain(own).flatten().collect())

@@ -7,6 +7,7 @@
 //! connection    the flags and files that lead to a cluster
 //! registry      the properties that lead to a schema registry
 //! profiles      stored addresses with their properties
+//! permissions   whether the user may describe all topics
 //! client_keys   finds mistyped and foreign properties of the client
 //! property_keys warns of mistyped properties of a reader or formatter
 //! output        stdout and stderr, as text or JSON
@@ -56,6 +57,7 @@ pub mod files;
 pub mod flags;
 pub mod java_style;
 mod output;
+pub mod permissions;
 pub mod profiles;
 pub mod property_keys;
 pub mod quoting;

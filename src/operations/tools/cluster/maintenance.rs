@@ -9,10 +9,13 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use kavka_cluster_client::admin::configs::ConfigChange;
 use kavka_cluster_client::{Cluster, Metadata, Partition};
+use kavka_concepts::ConfigResource;
 use kavka_concepts::maintenance::MAINTENANCE_BROKERS;
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::{switch, value};
+use kavka_shell::permissions::may_describe_all_topics;
 use kavka_shell::units::counted;
 use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, fail, misuse, say};
 
@@ -31,8 +34,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The text names this many partitions for each reason. JSON has all.
 const NAMES_MAX: usize = 20;
-/// No ACL names this topic, so a user who may describe it has a permission for all topics.
-const ANY_TOPIC: &str = "any-topic.kavka-maintenance";
 
 fn flags(command: Command) -> Command {
     command
@@ -180,7 +181,7 @@ impl View {
     }
 
     async fn show(&self, call: &Call, cluster: &Cluster, brokers: &[i32]) -> ToolResult {
-        let may_hide_topics = !brokers.is_empty() && !cluster.hidden_among(&[ANY_TOPIC]).await?.is_empty();
+        let may_hide_topics = !brokers.is_empty() && !may_describe_all_topics(cluster).await?;
         if call.out.is_json() {
             let brokers = Value::from_iter(brokers.iter().map(|id| self.json(*id)));
             call.out.json(&json!({ "brokers": brokers }));
@@ -204,6 +205,12 @@ async fn run(call: &Call) -> ToolResult {
         misuse!("--end needs --node.");
     }
     let cluster = call.cluster()?;
+    if let (Some(node), false) = (node, begins) {
+        let (_, report) = cluster.describe_quorum_with_report().await?;
+        if !report.is_some_and(|report| report.knows_maintenance) {
+            return end_while_ignored(call, &cluster, node).await;
+        }
+    }
     let mut view = View::read(&cluster).await?;
     let Some(node) = node else {
         return view.show(call, &cluster, &view.in_maintenance).await;
@@ -238,6 +245,33 @@ async fn run(call: &Call) -> ToolResult {
         ));
     }
     Ok(())
+}
+
+/// A controller that ignores the list does not know that it is one, and refuses to subtract from it. Nor does
+/// it take out a broker that is unregistered, or owe anybody a leadership.
+async fn end_while_ignored(call: &Call, cluster: &Cluster, node: i32) -> ToolResult {
+    cluster.settle().await;
+    let broker = broker_that_knows(cluster).await?;
+    let mut in_maintenance = broker.node_report().await?.unwrap_or_default().in_maintenance;
+    if in_maintenance.contains(&node) {
+        in_maintenance.retain(|id| *id != node);
+        let name = MAINTENANCE_BROKERS.to_owned();
+        let change = match Vec::from_iter(in_maintenance.iter().map(i32::to_string)).join(",") {
+            rest if rest.is_empty() => ConfigChange::Delete(name),
+            rest => ConfigChange::Set(name, rest),
+        };
+        broker
+            .alter_configs_of(&ConfigResource::broker_default(), vec![change])
+            .await?;
+        cluster.settle().await;
+    } else {
+        check_is_broker(cluster, node).await?;
+    }
+    let view = View {
+        in_maintenance,
+        metadata: cluster.metadata(None).await?,
+    };
+    view.show(call, cluster, &[node]).await
 }
 
 async fn check_is_broker(cluster: &Cluster, node: i32) -> ToolResult {
