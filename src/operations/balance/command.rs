@@ -302,7 +302,10 @@ impl<'a> Run<'a> {
                 outcome = outcome.and(result.map(drop));
                 continue;
             };
-            if is_cordoned {
+            // `kavka retire` has no `--cancel`, and deletes the cordon in the end.
+            if is_cordoned && !self.call.flags.declares("cancel") {
+                say!(self.call, "Broker {broker} is cordoned.");
+            } else if is_cordoned {
                 let paths: String = drain
                     .paths
                     .iter()

@@ -178,6 +178,7 @@ fn last_copy_of_a_dead_broker_is_given_up_only_on_request() {
     let address = cluster.node(1).address();
     cluster.create_topic("t", &[&[3, 1]], &[]);
     cluster.create_topic("sole", &[&[3]], &[]);
+    cluster.create_topic("moving", &[&[1]], &[]);
     assert_eq!(TOPICS.map(|topic| cluster.produce(topic, 0, "old")), [0, 0]);
     tool::run(
         address,
@@ -185,13 +186,25 @@ fn last_copy_of_a_dead_broker_is_given_up_only_on_request() {
     );
     assert!(is_cordoned(address, 3));
     cluster.node(3).terminate();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("move.json");
+    let target = json!({"version": 1, "partitions": [{"topic": "moving", "partition": 0, "replicas": [3]}]});
+    fs::write(&file, target.to_string()).unwrap();
+    let reassign = format!(
+        "reassign-partitions --execute --reassignment-json-file {}",
+        file.display()
+    );
+    assert_eq!(tool::run(address, &reassign).code, 0);
     let printed = Retire::start(address, "--node 3 --execute").ends_with(1);
     assert!(printed.stdout.contains("sole-0 has no leader") && printed.stderr.contains("--accept-loss"));
     assert_eq!(registered(address), 3);
 
     let run = Retire::start(address, "--node 3 --execute --accept-loss --output json");
     let document: Value = serde_json::from_str(&run.ends_with(0).stdout).unwrap();
-    assert_eq!(document["steps"], json!(["drain", "unregister", "give_up"]));
+    assert_eq!(
+        document["steps"],
+        json!(["cancel_moves", "drain", "unregister", "give_up"])
+    );
     assert_eq!((&document["is_retired"], registered(address)), (&json!(true), 2));
     cluster.wait_for_isr("t", 0, &[1, 2]);
     assert_eq!(cluster.values("t", 0), ["old"]);

@@ -103,14 +103,19 @@ impl Retirement<'_> {
         let mut facts = loop {
             match facts::gather(self.cluster, self.node).await {
                 Ok(facts) => break facts,
-                Err(error) => self.bear(error.into(), began).await?,
+                Err(error) => self.bear(error, began).await?,
             }
         };
         facts.may_hold_hidden_topics = facts::may_hold_hidden_topics(self.cluster, &facts).await?;
         let steps = plan::steps(&facts, &self.taken);
         let mut objections = plan::objections(&facts, &self.taken, self.consent);
+        self.is_known = facts.is_known();
+        if self.is_known && !self.call.out.is_json() {
+            self.call.out.print(&wording::text(&facts, &steps));
+        }
         if facts.is_broker() {
-            let layout = survey::look_to_plan(self.cluster).await?;
+            let mut layout = survey::look_to_plan(self.cluster).await?;
+            plan::assume_cancelled(&mut layout, &facts);
             let plan = planner::plan(&layout, &self.drain.wishes);
             objections.extend(plan::objection_to_drain(&layout, &plan, self.node));
             // A drain that is carried out shows its own plan.
@@ -120,10 +125,6 @@ impl Retirement<'_> {
         }
         self.document = wording::json(&facts, &steps, &objections);
         self.keep_first_drain();
-        self.is_known = facts.is_known();
-        if self.is_known && !self.call.out.is_json() {
-            self.call.out.print(&wording::text(&facts, &steps));
-        }
         if !objections.is_empty() {
             let refusals = Vec::from_iter(objections.iter().map(|it| wording::refusal(&facts, it)));
             fail!("{}\nNothing was changed.", refusals.join("\n"));
@@ -220,6 +221,7 @@ impl Retirement<'_> {
         let (call, cluster, node) = (self.call, self.cluster, self.node);
         match step {
             Step::Drain => {}
+            Step::CancelMoves => steps::cancel_moves(call, cluster, facts).await?,
             Step::LeaveQuorum => steps::leave_quorum(call, cluster, facts).await?,
             Step::ClearConfigs => steps::clear_configs(cluster, node).await?,
             Step::AwaitStop => {

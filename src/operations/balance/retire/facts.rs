@@ -6,20 +6,19 @@ use std::time::Duration;
 use futures_util::future::try_join;
 use tokio::time::Instant;
 
-use super::plan::{Facts, HeldPartition, Vote};
+use super::plan::{self, Facts, HeldPartition, Vote};
 use crate::survey;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata};
-use kavka_concepts::node_report::TroubleKind;
 use kavka_concepts::{ConfigResource, TopicPartition};
+use kavka_shell::ToolResult;
+use kavka_shell::permissions::may_describe_all_topics;
 
 /// Each node fetches the metadata log about twice a second, and finds a new leader within this time.
 pub(super) const SILENCE: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
-/// No ACL names this topic, so a user who may describe it has a permission for all topics.
-const ANY_TOPIC: &str = "any-topic.kavka-retire";
 
-pub(super) async fn gather(cluster: &Cluster, node: i32) -> ClusterResult<Facts> {
+pub(super) async fn gather(cluster: &Cluster, node: i32) -> ToolResult<Facts> {
     let (is_running, (vote, mut nodes)) = try_join(is_running(cluster, node), vote_of(cluster, node)).await?;
     cluster.settle().await;
     let metadata = cluster.metadata(None).await?;
@@ -29,9 +28,13 @@ pub(super) async fn gather(cluster: &Cluster, node: i32) -> ClusterResult<Facts>
     if unfenced.contains(&node) && !is_running {
         return Err(ClusterError::Unanswered(format!(
             "Broker {node} is silent, but the controller has not fenced it yet."
-        )));
+        ))
+        .into());
     }
-    let partitions = held_partitions(cluster, &metadata, node).await;
+    let mut partitions = held_partitions(cluster, &metadata, node).await;
+    if !is_running && !partitions.is_empty() {
+        find_moves_to_cancel(cluster, &mut partitions, node).await?;
+    }
     let registrations = cluster.registrations_with_fenced().await?;
     let mut registered = BTreeSet::from_iter(registrations.nodes.iter().map(|it| it.node.id));
     // Kafka 3.9 lists no fenced broker, so any other replica may be on one.
@@ -59,7 +62,7 @@ pub(super) async fn gather(cluster: &Cluster, node: i32) -> ClusterResult<Facts>
 /// Only a running broker shows its replicas of the topics that the user may not describe.
 pub(super) async fn may_hold_hidden_topics(cluster: &Cluster, facts: &Facts) -> ClusterResult<bool> {
     let is_dead_broker = facts.is_broker() && !facts.unfenced.contains(&facts.node);
-    Ok(is_dead_broker && !cluster.hidden_among(&[ANY_TOPIC]).await?.is_empty())
+    Ok(is_dead_broker && !may_describe_all_topics(cluster).await?)
 }
 
 /// Watches the node's fetches of the metadata log, which show life in either role, also while it is fenced.
@@ -128,9 +131,12 @@ async fn held_partitions(cluster: &Cluster, metadata: &Metadata, node: i32) -> V
             partitions.push(HeldPartition {
                 name: TopicPartition::new(topic, state.index),
                 has_leader: state.leader.is_some(),
+                offline_replicas: state.offline_replicas.clone(),
                 replicas: state.replicas.clone(),
                 in_sync: state.isr.clone(),
                 damaged: Vec::new(),
+                unreadable_until: None,
+                is_to_cancel: false,
             });
         }
     }
@@ -138,17 +144,28 @@ async fn held_partitions(cluster: &Cluster, metadata: &Metadata, node: i32) -> V
         return partitions;
     }
     for (id, report) in survey::reports(cluster).await {
-        for trouble in report.troubles {
-            if let TroubleKind::DamagedRange {
-                partition,
-                is_in_store: None | Some(false),
-                ..
-            } = &trouble.kind
-                && let Ok(position) = partitions.binary_search_by(|it| it.name.cmp(&partition.into()))
-            {
-                partitions[position].damaged.push(id);
+        for (name, end_offset) in survey::damaged_ranges(&report) {
+            if let Ok(position) = partitions.binary_search_by(|it| it.name.cmp(&name)) {
+                let partition = &mut partitions[position];
+                partition.damaged.push(id);
+                if id != node && partition.in_sync.contains(&id) {
+                    partition.unreadable_until = partition.unreadable_until.max(end_offset);
+                }
             }
         }
     }
     partitions
+}
+
+async fn find_moves_to_cancel(cluster: &Cluster, partitions: &mut [HeldPartition], node: i32) -> ToolResult {
+    let moves = cluster.list_reassignments().await?;
+    if moves.values().any(|it| it.adding.contains(&node)) {
+        let layout = survey::look(cluster).await?;
+        for held in partitions {
+            held.is_to_cancel = layout
+                .partition(&held.name)
+                .is_some_and(|it| plan::may_cancel(it, node));
+        }
+    }
+    Ok(())
 }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::layout::Layout;
+use crate::executor::schedule::has_old_copy;
+use crate::layout::{Layout, PartitionLayout};
 use crate::planner::Plan;
 use kavka_concepts::TopicPartition;
 
@@ -43,8 +44,14 @@ pub(super) struct HeldPartition {
     pub(super) has_leader: bool,
     pub(super) replicas: Vec<i32>,
     pub(super) in_sync: Vec<i32>,
+    /// Their broker is down, or their disk has failed.
+    pub(super) offline_replicas: Vec<i32>,
     /// The brokers that cannot serve some of its records.
     pub(super) damaged: Vec<i32>,
+    /// The end of the last damage that stops fetches from another broker that is in sync.
+    pub(super) unreadable_until: Option<i64>,
+    /// True if the node is down, and a replica only by a move that can be cancelled.
+    pub(super) is_to_cancel: bool,
 }
 
 /// What the user has accepted.
@@ -56,6 +63,8 @@ pub(super) struct Consent {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Step {
+    /// A move to a node that is down never ends.
+    CancelMoves,
     Drain,
     LeaveQuorum,
     /// Only a running broker accepts changes of its configs.
@@ -79,6 +88,14 @@ pub(super) enum Objection {
     TooFewBrokers(String),
     NoRoom(TopicPartition),
     LastCopies,
+    /// A new replica could not fetch past the damage that ends at this offset, so the drain would never end.
+    Unreadable(TopicPartition, i64),
+}
+
+impl HeldPartition {
+    pub(super) fn is_to_drain(&self) -> bool {
+        self.has_leader && !self.is_to_cancel
+    }
 }
 
 impl Vote {
@@ -127,8 +144,8 @@ impl Facts {
 
     /// The other brokers that may return with records of this partition, which the user has not given up.
     pub(super) fn awaited(&self, partition: &HeldPartition) -> Vec<i32> {
-        let may_return =
-            |id: &i32| *id != self.node && self.registered.contains(id) && !self.unfenced.contains(id);
+        let is_away = |id: &i32| !self.unfenced.contains(id) || partition.offline_replicas.contains(id);
+        let may_return = |id: &i32| *id != self.node && self.registered.contains(id) && is_away(id);
         partition.replicas.iter().copied().filter(may_return).collect()
     }
 }
@@ -139,11 +156,16 @@ pub(super) fn steps(facts: &Facts, taken: &BTreeSet<Step>) -> Vec<Step> {
     let (is_voter, rejoins) = (facts.vote.is_some(), facts.rejoins(taken));
     let is_serving = facts.unfenced.contains(&facts.node);
     // Even a broker without replicas is drained once, so that it confirms that its disks are empty.
-    let drains = facts.partitions.iter().any(|it| it.has_leader) || (is_serving && is_new(Step::Drain));
+    let drains =
+        facts.partitions.iter().any(HeldPartition::is_to_drain) || (is_serving && is_new(Step::Drain));
     let clears = is_serving && !facts.controller_clears_configs && is_new(Step::ClearConfigs);
     let is_registered = facts.registered.contains(&facts.node);
     let candidates = [
         (Step::LeaveQuorum, is_voter && !facts.is_running),
+        (
+            Step::CancelMoves,
+            facts.partitions.iter().any(|it| it.is_to_cancel),
+        ),
         (Step::Drain, drains),
         (Step::LeaveQuorum, is_voter && facts.is_running && !rejoins),
         (Step::ClearConfigs, clears),
@@ -179,10 +201,32 @@ pub(super) fn objections(facts: &Facts, taken: &BTreeSet<Step>, consent: Consent
     if facts.unfenced.iter().all(|id| *id == facts.node) {
         objections.push(Objection::LastBroker);
     }
-    if (facts.may_hold_hidden_topics || facts.last_copies().next().is_some()) && !consent.to_loss {
+    // A damaged leader hands over to the node if that is in sync.
+    let can_lead =
+        |it: &HeldPartition| facts.unfenced.contains(&facts.node) && it.in_sync.contains(&facts.node);
+    let mut to_copy = facts.last_copies().filter(|it| it.is_to_drain() && !can_lead(it));
+    if let Some((name, end)) = to_copy.find_map(|it| Some((&it.name, it.unreadable_until?))) {
+        objections.push(Objection::Unreadable(name.clone(), end));
+    } else if (facts.may_hold_hidden_topics || facts.last_copies().next().is_some()) && !consent.to_loss {
         objections.push(Objection::LastCopies);
     }
     objections
+}
+
+/// True if the partition is moving to `node`, and can go back to its old replicas without a loss.
+pub(super) fn may_cancel(partition: &PartitionLayout, node: i32) -> bool {
+    partition.adding.contains(&node) && has_old_copy(partition, &partition.isr)
+}
+
+/// Makes the layout what the drain will find after `Step::CancelMoves`.
+pub(super) fn assume_cancelled(layout: &mut Layout, facts: &Facts) {
+    let to_cancel = facts.partitions.iter().filter(|it| it.is_to_cancel);
+    let names = BTreeSet::from_iter(to_cancel.map(|it| &it.name));
+    for partition in layout.partitions.iter_mut().filter(|it| names.contains(&it.name)) {
+        let adding = std::mem::take(&mut partition.adding);
+        partition.replicas.retain(|it| !adding.contains(&it.broker));
+        partition.replicas.append(&mut partition.removing);
+    }
 }
 
 /// Why the drain of `node` by this plan could not end.

@@ -1,7 +1,7 @@
 //! Tests of the order of a retirement's steps, and of what speaks against them.
 
 use super::Objection::{LastBroker, LastCopies, LastVoter, NoMajority, StopEndsQuorum, WeakerQuorum};
-use super::Step::{AwaitStop, ClearConfigs, Drain, GiveUp, LeaveQuorum, Unregister};
+use super::Step::{AwaitStop, CancelMoves, ClearConfigs, Drain, GiveUp, LeaveQuorum, Unregister};
 use super::*;
 use crate::planner::{self, Wishes};
 use crate::test_support::{GIB, broker, partition};
@@ -26,7 +26,10 @@ fn running(voters: i32, others_down: &[i32]) -> Facts {
             has_leader: true,
             replicas: vec![1, 2, 3],
             in_sync: vec![1, 2, 3],
+            offline_replicas: Vec::new(),
             damaged: Vec::new(),
+            unreadable_until: None,
+            is_to_cancel: false,
         }],
         unfenced: [1, 2, 3, 4].into(),
         registered: [1, 2, 3, 4].into(),
@@ -139,6 +142,43 @@ fn loss_is_accepted_only_for_the_retired_node() {
     assert_eq!(facts.awaited(&facts.partitions[0]), [2]);
     facts.registered.remove(&2);
     assert!(facts.awaited(&facts.partitions[0]).is_empty());
+    facts.partitions[0].offline_replicas = vec![1, 2, 3];
+    assert_eq!(facts.awaited(&facts.partitions[0]), [3]);
+}
+
+#[test]
+fn damage_that_no_new_replica_can_pass_is_refused_despite_consent() {
+    let found = |mut facts: Facts, damaged: &[i32], in_sync: &[i32]| {
+        let partition = &mut facts.partitions[0];
+        (partition.damaged, partition.in_sync) = (damaged.to_vec(), in_sync.to_vec());
+        partition.unreadable_until = Some(7);
+        first_objections(&facts, ALL)
+    };
+    let unreadable = [Objection::Unreadable(TopicPartition::new("t", 0), 7)];
+    assert_eq!(found(dead(4, &[]), &[2, 3], &[2, 3]), unreadable);
+    assert_eq!(found(dead(4, &[]), &[2], &[2, 3]), []);
+    assert_eq!(found(running(4, &[]), &[2, 3], &[1, 2]), []);
+}
+
+#[test]
+fn move_to_a_dead_node_is_cancelled_if_an_old_replica_is_in_sync() {
+    let mut moving = partition("t", 0, GIB, &[2, 1, 3]);
+    (moving.adding, moving.removing) = (vec![2, 1], moving.replicas.split_off(2));
+    moving.isr = vec![2];
+    assert!(!may_cancel(&moving, 1));
+    moving.isr = vec![2, 3];
+    assert!(may_cancel(&moving, 1) && !may_cancel(&moving, 3));
+
+    let mut facts = dead(4, &[]);
+    facts.partitions[0].is_to_cancel = true;
+    assert_eq!(
+        steps(&facts, &BTreeSet::new()),
+        [LeaveQuorum, CancelMoves, Unregister]
+    );
+    let mut layout = Layout::new(Vec::new(), vec![moving]);
+    assume_cancelled(&mut layout, &facts);
+    assert!(!layout.partitions[0].is_moving());
+    assert_eq!(layout.partitions[0].brokers(), [3]);
 }
 
 #[test]

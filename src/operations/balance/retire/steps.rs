@@ -89,7 +89,7 @@ pub(super) async fn give_up(call: &Call, cluster: &Cluster, facts: &Facts) -> To
     if let ([], [first, ..]) = (&free[..], &waiting[..]) {
         fail!(
             "Node {} is unregistered, but still a replica of {}, such as {}, whose records may be on broker {}. \
-             Start or retire that broker, and run this again.",
+             Bring back that broker or its failed disk, or retire it, and run this again.",
             facts.node,
             counted(waiting.len(), "partition"),
             first.name,
@@ -122,6 +122,21 @@ pub(super) async fn give_up(call: &Call, cluster: &Cluster, facts: &Facts) -> To
         "Gave up the records that only node {} had of {}.",
         facts.node,
         counted(names.len(), "partition")
+    );
+    Ok(())
+}
+
+pub(super) async fn cancel_moves(call: &Call, cluster: &Cluster, facts: &Facts) -> ToolResult {
+    let to_cancel = facts.partitions.iter().filter(|it| it.is_to_cancel);
+    let targets = BTreeMap::from_iter(to_cancel.map(|it| (it.name.clone(), None)));
+    for result in cluster.reassign(&targets).await?.into_values() {
+        was_there(result, ErrorCode::NoReassignmentInProgress)?;
+    }
+    say!(
+        call,
+        "Cancelled {} to node {}.",
+        counted(targets.len(), "move"),
+        facts.node
     );
     Ok(())
 }

@@ -47,16 +47,16 @@ pub(super) fn text(facts: &Facts, steps: &[Step]) -> String {
 }
 
 fn instruction(facts: &Facts, step: Step) -> String {
-    let partitions = |has_leader| {
-        facts
-            .partitions
-            .iter()
-            .filter(move |it| it.has_leader == has_leader)
-    };
+    let count =
+        |is_meant: fn(&HeldPartition) -> bool| facts.partitions.iter().filter(|it| is_meant(it)).count();
     match step {
+        Step::CancelMoves => format!(
+            "Cancel {} to it, which cannot end",
+            counted(count(|it| it.is_to_cancel), "move")
+        ),
         Step::Drain => format!(
             "Move {} to other brokers",
-            counted(partitions(true).count(), "replica")
+            counted(count(HeldPartition::is_to_drain), "replica")
         ),
         Step::LeaveQuorum if facts.has_auto_join => {
             "Take it out of the quorum, which it would join again while it runs".to_owned()
@@ -69,7 +69,7 @@ fn instruction(facts: &Facts, step: Step) -> String {
         Step::Unregister => "Unregister it".to_owned(),
         Step::GiveUp => format!(
             "Give up its records of {} without a leader",
-            counted(partitions(false).count(), "partition")
+            counted(count(|it| !it.has_leader), "partition")
         ),
     }
 }
@@ -112,11 +112,17 @@ pub(super) fn refusal(facts: &Facts, objection: &Objection) -> String {
             "Node {node} may have the last copy of records. Start the brokers that are down and see \
              `kavka status`, or give those records up with --accept-loss."
         ),
+        Objection::Unreadable(name, end_offset) => format!(
+            "{name} is damaged on the other brokers that are in sync, and a new replica cannot fetch past that. \
+             Let node {node} run until it is in sync, or give up the records before offset {end_offset} with \
+             `kavka delete-records`. `kavka status` names all such partitions."
+        ),
     }
 }
 
 pub(super) fn json(facts: &Facts, steps: &[Step], objections: &[Objection]) -> Value {
     let name = |step: &Step| match step {
+        Step::CancelMoves => "cancel_moves",
         Step::Drain => "drain",
         Step::LeaveQuorum => "leave_quorum",
         Step::ClearConfigs => "clear_configs",
