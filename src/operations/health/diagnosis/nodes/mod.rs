@@ -22,6 +22,7 @@ use super::finding::{Finding, Kind, Level};
 use super::moves::cancellation;
 use super::wording::{flag, listed, named, span};
 use crate::overview::{Broker, BrokerState, Part, Trouble, Voter};
+use kavka_cluster_client::admin::replica_sets::ReplicaSet;
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::ids::uuid_text;
 use kavka_concepts::node_report::TroubleKind;
@@ -241,6 +242,25 @@ fn retire_command(case: &Case<'_>, id: i32) -> String {
     case.command("retire", &format!("--node {id} --execute"))
 }
 
+/// Only a static quorum has no directory ids. Its voters cannot be removed, so `kavka retire` refuses them.
+fn is_static(voter: &Voter) -> bool {
+    voter.directory_id.is_nil()
+}
+
+fn sets_in_trouble<'a>(case: &Case<'a>, id: i32) -> impl Iterator<Item = &'a ReplicaSet> {
+    let in_trouble = case.overview.partitions.iter().flat_map(|it| &it.in_trouble);
+    in_trouble
+        .map(|(_, set)| set)
+        .filter(move |set| set.members.contains(&id))
+}
+
+/// How many brokers the partitions of a broker that is down need, if fewer take replicas.
+fn unmet_need_of_brokers(case: &Case<'_>, id: i32) -> Option<usize> {
+    let most_replicas = sets_in_trouble(case, id).map(|set| set.members.len()).max()?;
+    let usable_brokers = case.overview.brokers.values().filter(|it| it.takes_replicas());
+    (most_replicas > usable_brokers.count()).then_some(most_replicas)
+}
+
 /// Adds the next thing to do if the broker is gone for good.
 fn with_way_to_remove(case: &Case<'_>, finding: Finding, id: i32, broker: &Broker) -> Finding {
     let moves = case.overview.moves.iter().flatten();
@@ -250,31 +270,46 @@ fn with_way_to_remove(case: &Case<'_>, finding: Finding, id: i32, broker: &Broke
             .step("If it is gone for good, cancel the reassignments to it, and ask again:")
             .command(command);
     }
+    let is_static = voter_of(case, id).is_some_and(is_static);
     if broker.replicas == 0 && case.overview.has_read(Part::Partitions) {
-        return finding
-            .step("If it is gone for good, retire it, which unregisters it:")
-            .command(retire_command(case, id));
+        return match is_static {
+            true => finding
+                .losing_step(
+                    "If it is gone for good, unregister it. That gives up any last copy on its disks:",
+                )
+                .command(case.command("cluster", &format!("unregister --id {id}"))),
+            false => finding
+                .step("If it is gone for good, retire it, which unregisters it:")
+                .command(retire_command(case, id)),
+        };
     }
-    let in_trouble = case.overview.partitions.iter().flat_map(|it| &it.in_trouble);
-    let own_sets = in_trouble
-        .map(|(_, set)| set)
-        .filter(|set| set.members.contains(&id));
-    let most_replicas = own_sets.clone().map(|set| set.members.len()).max().unwrap_or(0);
-    let usable_brokers = case.overview.brokers.values().filter(|it| it.takes_replicas());
-    let step = if most_replicas > usable_brokers.count() {
+    let (verb, command) = match is_static {
+        true => (
+            "drain",
+            case.command("drain", &format!("--broker {id} --execute")),
+        ),
+        false => ("retire", retire_command(case, id)),
+    };
+    let step = if let Some(most_replicas) = unmet_need_of_brokers(case, id) {
         format!(
             "If it is gone for good, start another broker in its place first, because some partitions need \
-             {most_replicas} brokers that run and are not cordoned. Then retire it, which moves its replicas there:"
+             {most_replicas} brokers that run and are not cordoned. Then {verb} it, which moves its replicas there:"
         )
-    } else if own_sets.clone().any(|set| set.leader.is_none()) {
-        "If it is gone for good, retire it, which moves its replicas to the other brokers. This cannot bring \
-         back a partition that is offline, and does not give up a last copy unless you add --accept-loss:"
-            .to_owned()
+    } else if sets_in_trouble(case, id).any(|set| set.leader.is_none()) {
+        let unless = if is_static {
+            ""
+        } else {
+            " unless you add --accept-loss"
+        };
+        format!(
+            "If it is gone for good, {verb} it, which moves its replicas to the other brokers. This cannot bring \
+             back a partition that is offline, and does not give up a last copy{unless}:"
+        )
     } else {
-        "If it is gone for good, retire it, which moves its replicas to the other brokers:".to_owned()
+        format!("If it is gone for good, {verb} it, which moves its replicas to the other brokers:")
     };
     case.healed_or(finding, (HealingPurpose::RebuildBroker, id), |finding| {
-        finding.step(step).command(retire_command(case, id))
+        finding.step(step).command(command)
     })
 }
 
@@ -320,10 +355,13 @@ fn silent_voter(case: &Case<'_>, voter: &Voter, to_spare: usize) -> Finding {
     }
     let finding = finding.step(format!("Start it before you restart any other node.{place}"));
     let finding = with_new_machine(case, finding, id);
-    match voter.directory_id.is_nil() {
-        // Only a static quorum has no directory ids, and its voters cannot be removed.
-        true => finding,
-        false => finding
+    match (is_static(voter), unmet_need_of_brokers(case, id)) {
+        (true, _) => finding,
+        // `kavka retire` would refuse, because it could not drain the broker.
+        (false, Some(_)) => finding
+            .step("If it is gone for good, remove it from the quorum:")
+            .command(remove),
+        (false, None) => finding
             .step("If it is gone for good, retire it, which takes it out of the quorum:")
             .command(retire_command(case, id)),
     }
