@@ -53,8 +53,11 @@ impl Ingredients {
         files.add_folder(folder);
         files.add(
             format!("{folder}/server.properties"),
-            own_settings::append(node_files::server_properties(roster, node), &roster.settings)?
-                + &own_settings::section("the old node's file", edits),
+            own_settings::append(
+                node_files::server_properties(roster, node),
+                &roster.settings,
+                edits,
+            )?,
         );
         files.add(
             format!("{folder}/format"),

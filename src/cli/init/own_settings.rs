@@ -38,22 +38,29 @@ pub(super) fn of(flags: &Flags) -> ToolResult<Settings> {
     Ok(settings)
 }
 
-/// Appends the settings to the text of a file, in which the last line of a key wins. Fails if the node would
-/// not start with them, or would ignore one.
-pub(super) fn append(file: String, settings: &Settings) -> ToolResult<String> {
-    if settings.is_empty() {
-        return Ok(file);
+/// Appends the settings and the edits to the text of a file, in which the last line of a key wins. Fails if
+/// the node would not start with them, or would ignore a setting. It may ignore an edit, as the old node did.
+pub(super) fn append(file: String, settings: &Settings, edits: &Settings) -> ToolResult<String> {
+    let mut text = file.clone() + &section("--set", settings);
+    if !settings.is_empty() {
+        let check = |text: &str| warnings(text, "--set is refused");
+        let known = check(&file)?;
+        if let Some(warning) = check(&text)?.iter().find(|warning| !known.contains(warning)) {
+            fail!("--set is refused. {warning}");
+        }
     }
-    let text = file.clone() + &section("--set", settings);
-    let known = warnings(&file)?;
-    match warnings(&text)?.iter().find(|warning| !known.contains(warning)) {
-        Some(warning) => fail!("--set is refused. {warning}"),
-        None => Ok(text),
+    if !edits.is_empty() {
+        text += &section("the old node's file", edits);
+        warnings(
+            &text,
+            "Correct your edits of the old node's server.properties first",
+        )?;
     }
+    Ok(text)
 }
 
 /// The lines for the end of a file. There are none without settings.
-pub(super) fn section(source: &str, settings: &Settings) -> String {
+fn section(source: &str, settings: &Settings) -> String {
     if settings.is_empty() {
         return String::new();
     }
@@ -71,6 +78,8 @@ pub(super) struct Edits {
     pub(super) kept: Settings,
     /// The keys that a flag decides, or that may fit only the old machine.
     left_out: Vec<String>,
+    /// The keys that the new file has and the old one lacks, so the operator may have deleted them.
+    restored: Vec<String>,
 }
 
 impl Edits {
@@ -86,6 +95,12 @@ impl Edits {
             let keys = self.left_out.join(", ");
             lines.push(format!(
                 "It does not have the values of {keys} in {path}. See whether it needs them."
+            ));
+        }
+        if !self.restored.is_empty() {
+            let keys = self.restored.join(", ");
+            lines.push(format!(
+                "The new file has {keys}, which {path} lacks. Delete again what you had deleted."
             ));
         }
         lines.push(
@@ -113,6 +128,12 @@ pub(super) fn edits_in(
         written(now, node),
     );
     let mut edits = Edits::default();
+    if !file.is_empty() {
+        let missing = old
+            .keys()
+            .filter(|key| new.contains_key(*key) && !file.contains_key(*key));
+        edits.restored = missing.cloned().collect();
+    }
     for (key, value) in &file {
         if [old.get(key), new.get(key)].contains(&Some(value)) || is_outdated(key, value, &file) {
             continue;
@@ -139,12 +160,12 @@ fn is_outdated(key: &str, value: &str, file: &Settings) -> bool {
     }
 }
 
-fn warnings(file: &str) -> ToolResult<Vec<String>> {
+fn warnings(file: &str, refusal: &str) -> ToolResult<Vec<String>> {
     let mut lines = properties::parse(file).unwrap_or_default();
     // Variables can be resolved only on the node's own machine.
     lines.retain(|key, value| !key.starts_with(providers::KEY) && !value.contains("${"));
     match KafkaConfig::from_properties(lines) {
         Ok(config) => Ok(config.warnings()),
-        Err(error) => fail!("--set is refused, because a node would not start: {error}"),
+        Err(error) => fail!("{refusal}, because a node would not start: {error}"),
     }
 }

@@ -35,8 +35,7 @@ pub(super) struct Roster {
     /// agree, so a roster without this field stays without both.
     #[serde(default)]
     pub(super) looks_after_itself: bool,
-    /// No new node gets one of these ids. It would inherit the old node's stored configs, such as its cordon,
-    /// and the old node could still run.
+    /// No new node gets one of these ids. The old node could still run, or still be named as a replica.
     #[serde(default)]
     pub(super) removed_ids: BTreeSet<u32>,
     pub(super) nodes: Vec<PlannedNode>,

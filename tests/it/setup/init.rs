@@ -343,8 +343,17 @@ fn replacement_keeps_the_edits_of_the_old_file() {
     for words in ["ends with your edits", "the values of log.dirs in"] {
         assert!(printed.contains(words), "{printed}");
     }
-    desk.run("echo num.partitions=6 >> c/node-1-replacement-1/server.properties");
-    desk.run("kavka init --replace 1 --hosts d --data-dir /new c");
+    let file = "c/node-1-replacement-1/server.properties";
+    desk.run(&format!("echo num.partitions=many >> {file}"));
+    let printed = desk.run("! kavka init --replace 1 c 2>&1");
+    assert!(printed.contains("Correct your edits"), "{printed}");
+    let edited = desk
+        .read(file)
+        .replace("=many", "=6")
+        .replace("\nsuper.users=", "\n#");
+    fs::write(desk.path(file), edited).unwrap();
+    let printed = desk.run("kavka init --replace 1 --hosts d --data-dir /new c");
+    assert!(printed.contains("has super.users, which"), "{printed}");
     desk.run("rm -r c/node-1; mv c/node-1-replacement-2 c/node-1");
     for (key, value) in [
         ("kavka.schema.registry.listener", "https://:8081"),
