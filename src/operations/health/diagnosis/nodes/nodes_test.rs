@@ -157,6 +157,31 @@ fn dead_voter_is_replaced_before_it_is_removed_and_has_been_silent_since_the_ele
 }
 
 #[test]
+fn retire_is_not_advised_where_it_would_refuse() {
+    let advised = |is_dynamic: bool, brokers: i32| {
+        let mut overview = cluster_of((0..brokers).map(|_| broker(vec![])));
+        let dead = Broker {
+            replicas: 1,
+            ..Broker::default()
+        };
+        overview.brokers.insert(3, dead);
+        overview.partitions = under_replicated(&[1, 2]);
+        overview.voters = voters(&["a", "b", "c"]);
+        let voter = &mut overview.voters.as_mut().unwrap()[2];
+        voter.last_fetch_ms_ago = None;
+        if is_dynamic {
+            voter.directory_id = uuid::Uuid::from_u128(1);
+        }
+        let commands = commands_of(&overview);
+        ["drain --broker 3", "retire --node 3", "remove-controller"].map(|it| commands.matches(it).count())
+    };
+    assert_eq!(advised(false, 4), [1, 0, 0]);
+    assert_eq!(advised(true, 4), [0, 2, 0]);
+    // The finding about the broker asks for another broker first.
+    assert_eq!(advised(true, 3), [0, 1, 1]);
+}
+
+#[test]
 fn new_machine_comes_last_if_it_may_give_up_a_last_copy() {
     let mut overview = cluster([vec![], vec![], vec![]]);
     overview.brokers.insert(3, Broker::default());
