@@ -186,15 +186,7 @@ fn last_copy_of_a_dead_broker_is_given_up_only_on_request() {
     );
     assert!(is_cordoned(address, 3));
     cluster.node(3).terminate();
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("move.json");
-    let target = json!({"version": 1, "partitions": [{"topic": "moving", "partition": 0, "replicas": [3]}]});
-    fs::write(&file, target.to_string()).unwrap();
-    let reassign = format!(
-        "reassign-partitions --execute --reassignment-json-file {}",
-        file.display()
-    );
-    assert_eq!(tool::run(address, &reassign).code, 0);
+    cluster.reassign("moving", 0, &[3]);
     let printed = Retire::start(address, "--node 3 --execute").ends_with(1);
     assert!(printed.stdout.contains("sole-0 has no leader") && printed.stderr.contains("--accept-loss"));
     assert_eq!(registered(address), 3);
