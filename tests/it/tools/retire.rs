@@ -186,7 +186,7 @@ fn last_copy_of_a_dead_broker_is_given_up_only_on_request() {
     );
     assert!(is_cordoned(address, 3));
     cluster.node(3).terminate();
-    cluster.reassign("moving", 0, &[3]);
+    cluster.reassign("moving", 0, &[1, 3]);
     let printed = Retire::start(address, "--node 3 --execute").ends_with(1);
     assert!(printed.stdout.contains("sole-0 has no leader") && printed.stderr.contains("--accept-loss"));
     assert_eq!(registered(address), 3);
