@@ -4,7 +4,7 @@ use super::*;
 use crate::executor::Refusals;
 use crate::executor::journal::Journal;
 use crate::layout::{Broker, Retention};
-use crate::planner::Change;
+use crate::planner::{Bounds, Change, Scope, plan_within};
 use crate::test_support::{GIB, applied, broker, partition};
 use kavka_concepts::node_report::{NodeReport, NodeTrouble, Partition, TroubleKind};
 use kavka_concepts::self_healing::HealingStage;
@@ -294,6 +294,37 @@ fn full_disk_is_relieved_once_and_not_filled_again() {
     let disk = &mut model.survey.layout.brokers[0].disks[0];
     (disk.other_bytes, disk.is_alone) = (72 * GIB, true);
     assert_eq!((model.run_minutes(3), model.run_minutes(3000)), (0, 10));
+}
+
+#[test]
+fn disk_that_refuses_appends_gives_away_replicas_that_have_withdrawn() {
+    let Survey { mut layout, .. } = Model::new(4, 4, None).survey;
+    let (id, path) = (layout.brokers[0].id, layout.brokers[0].disks[0].path.clone());
+    layout.brokers[0].disks[0].is_alone = true;
+    for partition in &mut layout.partitions {
+        partition.isr.retain(|it| *it != id);
+        partition.leader = partition.isr.first().copied();
+        for replica in &mut partition.replicas {
+            replica.is_offline = replica.broker == id;
+        }
+    }
+    let kind = TroubleKind::DiskFull {
+        path,
+        shortage: Default::default(),
+    };
+    let troubles = vec![NodeTrouble { kind, since_ms: None }];
+    let report = NodeReport {
+        troubles,
+        ..NodeReport::default()
+    };
+    heed_full_disks(&mut layout, &[(id, report)].into());
+    let bounds = Bounds {
+        scope: Scope::FullDisks([id].into()),
+        ..Bounds::default()
+    };
+    let plan = plan_within(&layout, &Default::default(), &bounds);
+    assert!(!plan.changes.is_empty());
+    assert!(plan.changes.iter().all(|it| !it.after.contains(&id)));
 }
 
 #[test]

@@ -160,6 +160,10 @@ impl<'a> State<'a> {
     }
 
     fn hold_of_partition(&self, partition: &PartitionLayout, slots: &[Slot]) -> Option<Obstacle> {
+        // On a disk that has run full, kavka declares a replica offline but still lists it. A relief must
+        // move just those.
+        let is_relief = matches!(self.bounds.scope, Scope::FullDisks(_));
+        let is_missing = |it: &Replica| it.is_offline && !(is_relief && it.disk.is_some());
         if partition.leader.is_none() {
             Some(Obstacle::NoLeader)
         } else if partition.is_moving() {
@@ -169,7 +173,7 @@ impl<'a> State<'a> {
         } else if self.wishes.drain.is_active() {
             // A drain also has to move replicas that are offline or on cordoned brokers.
             None
-        } else if partition.replicas.iter().any(|replica| replica.is_offline) {
+        } else if partition.replicas.iter().any(is_missing) {
             Some(Obstacle::Offline)
         } else if slots.iter().any(|slot| !self.brokers[slot.at.broker].is_open) {
             Some(Obstacle::Cordoned)
