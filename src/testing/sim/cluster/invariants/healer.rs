@@ -41,7 +41,7 @@ pub struct HealerJudge {
     asked_moves: BTreeSet<(TopicPartition, Option<Vec<i32>>)>,
     asked_throttles: BTreeMap<ConfigKey, Vec<String>>,
     /// What the throttles would be without the healer.
-    own_throttles: BTreeMap<ConfigKey, String>,
+    pub own_throttles: BTreeMap<ConfigKey, String>,
     /// The running moves that only the administrator can have started.
     own_moves: BTreeSet<TopicPartition>,
     /// The bans that each running broker knows. The value is true while a round may be under way that has
@@ -268,7 +268,10 @@ impl HealerJudge {
             "the healer replaces the administrator's move of {name} by one to {target:?}"
         );
         if is_revert {
-            note(format_args!("the healer cancels: {name}"));
+            // Otherwise it has only chosen another preferred leader.
+            if before.is_reassigning() {
+                note(format_args!("the healer cancels: {name}"));
+            }
             self.emptied.extend(&before.adding_replicas);
             return false;
         }
@@ -328,7 +331,7 @@ impl HealerJudge {
     }
 }
 
-fn is_listed(image: &MetadataImage, name: &TopicPartition, partition: &PartitionRegistration) -> bool {
+pub fn is_listed(image: &MetadataImage, name: &TopicPartition, partition: &PartitionRegistration) -> bool {
     let entry = json!({"topic": &*name.topic, "partition": name.partition, "replicas": target_of(partition)});
     let is_same = |it: &Value| {
         ["topic", "partition", "replicas"]

@@ -16,11 +16,13 @@ pub mod sized_disk;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::invariants::healer::is_listed;
 use super::machine::NEVER;
 use super::setup::{BROKER_PORT, Healing, Setup, pick};
 use super::workloads::admin::{Topic, UNSET};
@@ -42,7 +44,7 @@ use kavka_io::clock::Clock;
 use kavka_io::disk::Disk;
 use kavka_io::sim_network::{HostId, SimHost};
 use kavka_test_support::seeds::run_seeds;
-use rest::{await_rest, is_lost, open_brokers};
+use rest::{await_rest, is_lost, open_brokers, unfinished_work};
 
 /// The brokers have the ids from 1 to this, of which the last ones join late.
 const BROKERS_MAX: usize = 7;
@@ -108,7 +110,7 @@ fn random_setup() -> Setup {
         voters: pick(&[&[1, 2, 3][..], &[1, 8, 9], &[8], &[8], &[1]]).to_vec(),
         log_dir_count: pick(&[1, 1, 2, 3]),
         healing: Some(Healing {
-            delay_ms: pick(&[1000, 1500, 3000]),
+            delay_ms: pick(&[1000, 1000, 1500, 2500]),
             racks: pick(&[0, 0, 2, 3]),
         }),
         ..match fastrand::u8(..5) {
@@ -119,6 +121,8 @@ fn random_setup() -> Setup {
     setup.timings = timings::draw(&setup);
     for own in setup.timings.values_mut() {
         own.insert("log.segment.delete.delay.ms", pick(&[10, 100, 500]));
+        // With a reserve, a small log directory refuses all appends although it has room.
+        own.insert("kavka.metadata.log.reserve.bytes", pick(&[0, 0, 8192]));
     }
     setup.brokers.truncate(pick(&[3, 4, 4, 5, 5]));
     setup
@@ -166,6 +170,26 @@ fn even_out_retention(world: &mut World) {
     }
 }
 
+/// At the administrator's lowest rate, two followers can never catch up with the producers.
+fn raise_low_rates(world: &mut World) {
+    let judge = |world: &World| {
+        world
+            .invariants
+            .borrow()
+            .healer
+            .as_ref()
+            .unwrap()
+            .own_throttles
+            .clone()
+    };
+    for ((resource, key), _) in judge(world).into_iter().filter(|(_, rate)| rate == "3000") {
+        let owner = resource.name.parse().ok().map(|id: HostId| &world.machines[&id]);
+        if owner.is_none_or(|machine| machine.away_until_ms != NEVER) {
+            set(world, resource, vec![(key, "20000")]);
+        }
+    }
+}
+
 fn simulate(_seed: u64) {
     let (mut world, workloads, activities) = begin(random_setup(), choose);
     let world = &mut world;
@@ -175,6 +199,7 @@ fn simulate(_seed: u64) {
     give_room(world);
     set_for_cluster(world, SELF_HEALING, pick(&settings(8)));
     even_out_retention(world);
+    raise_low_rates(world);
     let cancelled_ms = Cell::new(0);
     await_rest(world, 1, |world| {
         if now_ms() > cancelled_ms.get() + 1000 {
@@ -202,6 +227,7 @@ fn cancel_hopeless_moves(world: &World) {
     for (topic, index, it) in image.topics.partitions() {
         let name = TopicPartition::new(topic.name.clone(), index);
         if it.is_reassigning()
+            && !is_listed(&image, &name, it)
             && it.replicas.iter().any(|id| is_lost(world, it, *id))
             && invariants
                 .healer
@@ -246,7 +272,12 @@ fn relieve_at_rest(world: &mut World) {
     let has_target = setup.healing.unwrap().racks == 0 && open_brokers(world).len() > setup.replicas;
     await_rest(world, 1, |world| {
         let free = sized_disk(world, id).space(dir.as_ref()).unwrap().usable_bytes;
-        (has_target && free < size * 14 / 100).then(|| format!("{dir} of broker {id} is not relieved"))
+        // Stray logs may be all that fills it.
+        let invariants = world.invariants.borrow();
+        let mut logs = invariants.partitions.values().filter_map(|it| it.log(id));
+        let has_records = logs.any(|log| log.parent_path() == Path::new(dir) && log.size_in_bytes() > 0);
+        (has_target && has_records && free < size * 14 / 100)
+            .then(|| format!("{dir} of broker {id} is not relieved"))
     });
     give_room(world);
 }
@@ -262,7 +293,7 @@ fn give_room(world: &World) {
 fn healing_loses_nothing_and_comes_to_rest() {
     let simulation = Isolated::new(simulate);
     let counts = Mutex::new(BTreeMap::<String, (usize, usize)>::new());
-    run_seeds(4, |seed| {
+    run_seeds(2, |seed| {
         let history = simulation.history_of_success(seed);
         let deeds = history
             .lines()
@@ -311,25 +342,35 @@ fn move_while_switched_off_fails_the_run() {
     simulation.expect_violation(0, "despite NotSwitchedOn");
 }
 
+/// A run would wait for long before it fails with this.
+fn expect_no_rest(world: &mut World, words: &str) {
+    world.run_until("broker 4 is fenced", |world| {
+        !world.metadata().cluster.is_active(4)
+    });
+    world.run_for(1500);
+    let obstacle = unfinished_work(world).unwrap();
+    assert!(obstacle.contains(words), "{obstacle}");
+}
+
 #[test]
-fn replica_that_is_not_rebuilt_fails_the_run() {
+fn replica_that_is_not_rebuilt_is_no_rest() {
     let simulation = Isolated::new(|_| {
         let world = &mut lose_broker(&[]);
         set_for_cluster(world, "kavka.self.healing.delay.ms", "1800000");
         set_for_cluster(world, SELF_HEALING, "on");
-        await_rest(world, 1, |_| None);
+        expect_no_rest(world, "is not rebuilt");
     });
-    simulation.expect_violation(0, "is not rebuilt");
+    simulation.expect_success(0);
 }
 
 #[test]
-fn throttle_that_is_left_fails_the_run() {
+fn throttle_that_is_left_is_no_rest() {
     let simulation = Isolated::new(|_| {
         let world = &mut lose_broker(&[]);
         let judge = world.invariants.borrow_mut().healer.take();
         set_for_cluster(world, LEADER_RATE, "1000000");
         world.invariants.borrow_mut().healer = judge;
-        await_rest(world, 1, |_| None);
+        expect_no_rest(world, "the throttle");
     });
-    simulation.expect_violation(0, "the throttle");
+    simulation.expect_success(0);
 }

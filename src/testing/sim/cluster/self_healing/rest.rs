@@ -10,6 +10,7 @@ use super::RETENTION;
 use crate::isolation::{note, now_ms};
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_metadata::partition::PartitionRegistration;
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 
 /// Nothing must have happened for this many delays. `meanwhile` is called before each step.
 pub fn await_rest(world: &mut World, delays: i64, meanwhile: impl Fn(&World) -> Option<String>) {
@@ -25,7 +26,7 @@ pub fn await_rest(world: &mut World, delays: i64, meanwhile: impl Fn(&World) -> 
         Some(obstacle + &reports(world))
     });
     match is_stuck(world) {
-        true => note("the healer rests, stuck: a move needs a broker that is gone"),
+        true => note("the healer rests, stuck: it needs a broker that is gone"),
         false => note("the healer rests: all is done"),
     }
 }
@@ -46,15 +47,18 @@ pub fn is_lost(world: &World, partition: &PartitionRegistration, id: i32) -> boo
     machine.away_until_ms == NEVER || (!machine.broken_dirs.is_empty() && !is_serving)
 }
 
-/// True if a move can neither end nor be cancelled safely.
+/// True if a move can neither end nor be cancelled safely. Also true if the topic that describes remote
+/// segments waits for a lost replica, because then a replica of a tiered topic may never catch up.
 fn is_stuck(world: &World) -> bool {
-    world.metadata().topics.partitions().any(|(_, _, it)| {
+    world.metadata().topics.partitions().any(|(topic, _, it)| {
         let has_old_copy = it.has_leader() && it.isr.iter().any(|id| !it.adding_replicas.contains(id));
-        it.is_reassigning() && !has_old_copy && it.replicas.iter().any(|id| is_lost(world, it, *id))
+        let lacks_catalog = *topic.name == *REMOTE_LOG_METADATA_TOPIC && !it.has_leader();
+        let is_waiting = lacks_catalog || (it.is_reassigning() && !has_old_copy);
+        is_waiting && it.replicas.iter().any(|id| is_lost(world, it, *id))
     })
 }
 
-fn unfinished_work(world: &World) -> Option<String> {
+pub fn unfinished_work(world: &World) -> Option<String> {
     let (image, invariants) = (world.metadata(), world.invariants.borrow());
     for id in &world.setup.brokers {
         let machine = &world.machines[id];
@@ -114,10 +118,16 @@ pub fn open_brokers(world: &World) -> BTreeSet<i32> {
 fn can_rebuild(world: &World, partition: &PartitionRegistration, lost: &BTreeSet<i32>) -> bool {
     let (image, mut room) = (world.metadata(), open_brokers(world));
     room.retain(|id| !partition.replicas.contains(id));
+    // The controller accepts no assignment that names a cordoned broker, so such a replica must move too.
+    let is_cordoned = |id: &&i32| !image.cluster.broker(**id).unwrap().has_uncordoned_directories();
+    let leaving = partition
+        .replicas
+        .iter()
+        .filter(|id| lost.contains(id) || is_cordoned(id));
     is_on(&image)
         && !has_outage(&image)
         && lost.is_disjoint(&in_maintenance(&image))
-        && room.len() >= lost.len()
+        && room.len() >= leaving.count()
 }
 
 /// Describes a broker that has far less than an even share of its rack's replicas, although the cluster is
