@@ -119,7 +119,10 @@ impl<'a> Run<'a> {
 
     async fn first_plan(&mut self) -> ToolResult<(Layout, Plan)> {
         let layout = self.first_look().await?;
-        survey::refuse_unknown_brokers(self.cluster, &layout, &self.wishes.drain).await?;
+        // `kavka retire` has checked the id, and the last replica of its unregistered node may just have left.
+        if self.call.flags.declares("broker") {
+            survey::refuse_unknown_brokers(self.cluster, &layout, &self.wishes.drain).await?;
+        }
         let plan = planner::plan(&layout, &self.wishes);
         if let Some(refusal) = &plan.refusal {
             fail!("{}", advice::too_few_brokers(refusal));
