@@ -178,7 +178,6 @@ fn last_copy_of_a_dead_broker_is_given_up_only_on_request() {
     let address = cluster.node(1).address();
     cluster.create_topic("t", &[&[3, 1]], &[]);
     cluster.create_topic("sole", &[&[3]], &[]);
-    cluster.create_topic("moving", &[&[1]], &[]);
     assert_eq!(TOPICS.map(|topic| cluster.produce(topic, 0, "old")), [0, 0]);
     tool::run(
         address,
@@ -186,17 +185,13 @@ fn last_copy_of_a_dead_broker_is_given_up_only_on_request() {
     );
     assert!(is_cordoned(address, 3));
     cluster.node(3).terminate();
-    cluster.reassign("moving", 0, &[1, 3]);
     let printed = Retire::start(address, "--node 3 --execute").ends_with(1);
     assert!(printed.stdout.contains("sole-0 has no leader") && printed.stderr.contains("--accept-loss"));
     assert_eq!(registered(address), 3);
 
     let run = Retire::start(address, "--node 3 --execute --accept-loss --output json");
     let document: Value = serde_json::from_str(&run.ends_with(0).stdout).unwrap();
-    assert_eq!(
-        document["steps"],
-        json!(["cancel_moves", "drain", "unregister", "give_up"])
-    );
+    assert_eq!(document["steps"], json!(["drain", "unregister", "give_up"]));
     assert_eq!((&document["is_retired"], registered(address)), (&json!(true), 2));
     cluster.wait_for_isr("t", 0, &[1, 2]);
     assert_eq!(cluster.values("t", 0), ["old"]);
@@ -211,4 +206,18 @@ fn last_copy_of_a_dead_broker_is_given_up_only_on_request() {
         (&document["is_known"], &document["is_retired"]),
         (&json!(false), &json!(false))
     );
+}
+
+#[test]
+fn move_to_a_dead_broker_is_cancelled() {
+    let mut cluster = Cluster::with_own_controller(2, &[]);
+    let address = cluster.node(1).address();
+    cluster.create_topic("t", &[&[1]], &[]);
+    assert_eq!(cluster.produce("t", 0, "kept"), 0);
+    cluster.node(2).terminate();
+    cluster.reassign("t", 0, &[2]);
+    let said = Retire::start(address, "--node 2 --execute").ends_with(0).stdout;
+    assert!(said.contains("1. Cancel 1 move to it") && said.contains("is retired"));
+    assert_eq!(registered(address), 1);
+    assert_eq!(cluster.values("t", 0), ["kept"]);
 }
