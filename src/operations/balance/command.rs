@@ -119,7 +119,7 @@ impl<'a> Run<'a> {
 
     async fn first_plan(&mut self) -> ToolResult<(Layout, Plan)> {
         let layout = self.first_look().await?;
-        // `kavka retire` has checked the id, and the last replica of its unregistered node may just have left.
+        // `kavka retire` has checked the id, and its node may just have lost its last replica.
         if self.call.flags.declares("broker") {
             survey::refuse_unknown_brokers(self.cluster, &layout, &self.wishes.drain).await?;
         }
