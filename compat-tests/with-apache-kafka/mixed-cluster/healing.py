@@ -81,8 +81,7 @@ def hand_over_a_running_move(cluster: Cluster) -> None:
 
 def rebuild_under_apache_kafka(cluster: Cluster) -> None:
     kavka(cluster, f"retire --node {DESTROYED} --execute")
-    # `kavka maintenance` needs a controller of kavka.
-    kavka(cluster, "configs --alter --broker-defaults --delete-config kavka.maintenance.brokers")
+    kavka(cluster, f"maintenance --node {SERVICED} --end")
     cluster.kill(SERVICED)
     wait_until_rebuilt(cluster, "late")
     # With the last broker of kavka gone, only Apache Kafka's nodes are left.

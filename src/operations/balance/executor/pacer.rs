@@ -96,7 +96,7 @@ pub(crate) struct Pacer {
     gained_at: BTreeMap<Throttle, Duration>,
     stored_bytes: u64,
     lagging: BTreeSet<(TopicPartition, i32)>,
-    /// This stands for the wait at rest if no broker knows one.
+    /// The longest wait at any broker just before the moves began.
     first_wait_micros: Option<u64>,
     strikes: u32,
     /// The last rate that has hurt, and when it did.
@@ -117,6 +117,9 @@ impl Pacer {
     ) -> u64 {
         if running.is_empty() && self.moved_at + BREAK <= now {
             *self = Self::default();
+        }
+        if running.is_empty() && self.moved_at + STEP <= now {
+            self.first_wait_micros = None;
         }
         if self.rate == 0 || !running.is_empty() {
             self.moved_at = now;
@@ -209,7 +212,8 @@ impl Pacer {
         // A broker that is being filled has had few producers or none, so it may be as slow as the others.
         let usual = at_rest.get(at_rest.len() / 2).copied().unwrap_or(first);
         let strains = waits().filter_map(|it| {
-            let at_rest = it.at_rest_micros.unwrap_or(0).max(usual);
+            // A bulk load or a fail-over in the last minutes must not excuse what the moves cause.
+            let at_rest = it.at_rest_micros.unwrap_or(0).max(usual).min(first);
             let hurtful = at_rest.saturating_add((at_rest / 2).max(NOTICEABLE_MICROS));
             Some(it.recent_micros? as f64 / hurtful as f64)
         });

@@ -226,3 +226,17 @@ fn move_that_something_else_holds_up_does_not_raise_the_rate() {
     let outcome = Model { capacity: 0, ..MODEL }.run();
     assert_eq!((outcome.seconds, outcome.rates), (None, vec![16]));
 }
+
+#[test]
+fn long_waits_before_the_moves_do_not_excuse_those_that_they_cause() {
+    let (mut pacer, layout) = (Pacer::default(), MODEL.layout(MIB, 0, 0));
+    let mut rate_at = |second, wait_percent, running| {
+        let mut reports = MODEL.reports(wait_percent, true);
+        for report in reports.values_mut() {
+            report.produce_waits.at_rest_micros = Some(100 * AT_REST_MICROS);
+        }
+        pacer.rate(Duration::from_secs(second), &layout, running, &reports) / MIB
+    };
+    let running = [&layout.partitions[0]];
+    assert_eq!([rate_at(0, 100, &[][..]), rate_at(4, 300, &running)], [16, 8]);
+}

@@ -92,13 +92,13 @@ pub(super) fn find(survey: &Survey, watch: &Watch, to_fill: &BTreeSet<i32>) -> V
         .iter()
         .filter(|it| it.disks.iter().any(watch::is_full))
     {
-        // Replicas that have left a disk take their space until they are deleted.
+        // Replicas that have left a disk take their space until they are deleted, so until then it may only
+        // seem full.
         let time = times.settling.saturating_add(survey.orders.deletion_delay);
-        add(
-            HealingPurpose::RelieveDisk,
-            broker.id,
-            Ok(watch.time_left(&Condition::DiskFull(broker.id), time)),
-        );
+        let time_left = watch.time_left(&Condition::DiskFull(broker.id), time);
+        if time_left <= times.settling / 2 {
+            add(HealingPurpose::RelieveDisk, broker.id, Ok(time_left));
+        }
     }
     for &id in to_fill {
         let time_left = time_until_steady(survey, watch).map(|time| time.max(watch.rest_left(id, times)));

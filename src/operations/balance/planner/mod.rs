@@ -61,7 +61,7 @@ pub(crate) enum Scope {
     Rebuild,
     /// Only the full disks of these brokers are relieved.
     FullDisks(BTreeSet<i32>),
-    /// Each move has one of these brokers at one end.
+    /// Each step of the plan has one of these brokers at one end.
     Around(BTreeSet<i32>),
 }
 
