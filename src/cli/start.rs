@@ -96,14 +96,13 @@ pub(super) fn run_node(
         observers.push(console.start(own_registry)?);
     }
     // The registry and the healer replace the empty client id with their own.
-    let listener = &config.inter_broker_listener_name;
-    let connector = || own_connector(&config, listener, Connector::new("", OWN_CLIENT_CONNECT_TIMEOUT));
+    let connector = || Connector::new("", OWN_CLIENT_CONNECT_TIMEOUT);
     if may_heal {
-        observers.push(self_healing::start(connector()?, listener.clone())?);
+        observers.push(self_healing::start(config.clone(), connector())?);
     }
     if let Some(registry) = registry {
         observers.push(registry.start(
-            connector()?,
+            own_connector(&config, &config.inter_broker_listener_name, connector())?,
             http::program_connections_max(descriptors::raise_soft_limit()),
         )?);
     }
