@@ -4,7 +4,7 @@ pub(super) const WHOLE_PROGRAM: &str = "kavka";
 pub(super) const AUTHORIZER: &str = "kavka::api::pipeline::authorization";
 pub(super) const REQUEST_LOG: &str = "kavka::api::pipeline::request_log";
 const CLEANER: &str = "kavka::log::cleaner";
-const QUOTAS: &[&str] = &["kavka::quota", "kavka::server::quota_publisher"];
+const QUOTAS: &[&str] = &["kavka::quota", "kavka::server::publishers::quota_publisher"];
 
 /// These modules do not take the level of a broader logger of Kafka, such as `kafka`. That is because Kafka's
 /// default `log4j2.yaml` gives their counterparts levels of their own.
