@@ -18,7 +18,7 @@ use kavka_metrics::Meter;
 use kavka_metrics::RecentRate;
 
 /// A leader's throttle holds a fetch back for all of its wait, and then lets as much more pass at once.
-const FILLING_WAIT_MS_MAX: i32 = 100;
+const FILLING_WAIT_MS_MAX: i32 = 25;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Duty {

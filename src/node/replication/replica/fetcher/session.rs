@@ -42,8 +42,8 @@ pub(super) struct ClientSession {
 }
 
 impl ClientSession {
-    pub fn is_empty(&self) -> bool {
-        self.wanted_count == 0
+    pub fn partition_count(&self) -> usize {
+        self.wanted_count
     }
 
     pub fn insert(&mut self, key: PartitionKey, fetch: FetchPartition, last_served: u64) {

@@ -11,6 +11,8 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use kavka_io::clock::MonotonicMs;
@@ -41,7 +43,11 @@ const BURST_MS: i64 = 500;
 const SHORT_WAIT_MS: i64 = 25;
 /// A fetch waits only this long while an update is detached, because its partition will want to return.
 const DETACHED_WAIT_MS: i64 = 5;
-const THROTTLE_PAUSE_MS: i64 = 100;
+/// The longest pause for the throttle. It is short, because what was held back then passes at full speed and
+/// makes producers wait. It grows with the partitions, since each pause costs some work for each of them.
+const THROTTLE_PAUSE_MS: RangeInclusive<usize> = 40..=200;
+/// For the same reason, throttled partitions get responses that are just large enough to reach the rate.
+const THROTTLED_BYTES_MIN: i32 = 128 << 10;
 /// A fetcher keeps room for at most this many answers and updates from one response to the next.
 pub(super) const SPARE_PARTITIONS_MAX: usize = 64;
 
@@ -144,6 +150,8 @@ pub(crate) struct ReplicaFetcher {
     paused: BTreeSet<(MonotonicMs, PartitionKey)>,
     /// The partitions whose update is still being applied. A further update waits in `updates`.
     detached: BTreeSet<PartitionKey>,
+    /// The size of a response if all partitions in the session are throttled.
+    throttled_bytes: i32,
     has_new_partitions: bool,
     burst_until_ms: MonotonicMs,
     /// The last fetch may wait on the leader for longer than `SHORT_WAIT_MS`.
@@ -173,6 +181,7 @@ impl ReplicaFetcher {
             out_of_range: BTreeSet::new(),
             paused: BTreeSet::new(),
             detached: BTreeSet::new(),
+            throttled_bytes: THROTTLED_BYTES_MIN,
             has_new_partitions: false,
             burst_until_ms: MonotonicMs::START,
             is_long_fetch: false,
@@ -296,16 +305,11 @@ impl ReplicaFetcher {
             self.unanswered_since_ms.get_or_insert(now_ms);
             return FetcherAction::ListOffsets(self.list_offsets_request());
         }
-        if is_throttle_exceeded {
-            // All pauses end together, in all fetchers. Otherwise the first to return could take the whole
-            // rate.
-            let until_ms = now_ms - now_ms.since_start() % THROTTLE_PAUSE_MS + THROTTLE_PAUSE_MS;
-            for key in std::mem::take(&mut self.throttled) {
-                self.set_phase(key, FetchPhase::Paused { until_ms });
-            }
+        if is_throttle_exceeded && !self.throttled.is_empty() {
+            self.pause_throttled(now_ms);
         }
         let resume_ms = self.paused.first().map(|(until_ms, _)| *until_ms);
-        if self.session.is_empty() {
+        if self.session.partition_count() == 0 {
             // Nothing is left to fetch. The next request starts a new session, because in this one the leader
             // would not repeat a high watermark that it has sent but that this follower has not applied.
             self.session.reset();
@@ -314,6 +318,25 @@ impl ReplicaFetcher {
         }
         self.unanswered_since_ms.get_or_insert(now_ms);
         FetcherAction::Fetch(self.fetch_request(now_ms, broker_epoch, resume_ms))
+    }
+
+    /// The length of the pause is as good as random. With a fixed one, the same fetcher could always be the
+    /// first to return and take the whole rate, or all would return at once and add their responses up.
+    fn pause_throttled(&mut self, now_ms: MonotonicMs) {
+        let keys = std::mem::take(&mut self.throttled);
+        let longest_ms = keys
+            .len()
+            .clamp(*THROTTLE_PAUSE_MS.start(), *THROTTLE_PAUSE_MS.end());
+        let lot = BuildHasherDefault::<DefaultHasher>::new().hash_one((keys.first(), now_ms.since_start()));
+        let until_ms = now_ms + 1 + (lot % longest_ms as u64) as i64;
+        for key in keys {
+            self.set_phase(key, FetchPhase::Paused { until_ms });
+        }
+        self.resize_throttled_response(self.throttled_bytes / 4);
+    }
+
+    fn resize_throttled_response(&mut self, bytes: i32) {
+        self.throttled_bytes = bytes.max(THROTTLED_BYTES_MIN).min(self.config.response_max_bytes);
     }
 
     fn end_due_pauses(&mut self, now_ms: MonotonicMs) {
@@ -387,6 +410,9 @@ impl ReplicaFetcher {
         request.max_wait_ms = wait_ms as i32;
         request.min_bytes = self.config.min_bytes;
         request.max_bytes = self.config.response_max_bytes;
+        if self.throttled.len() == self.session.partition_count() {
+            request.max_bytes = request.max_bytes.min(self.throttled_bytes);
+        }
         request
     }
 
@@ -397,6 +423,14 @@ impl ReplicaFetcher {
         response: &mut LeaderResponse,
     ) -> Vec<(TopicIdPartition, ErrorCode)> {
         self.unanswered_since_ms = None;
+        if !self.throttled.is_empty() {
+            // A response without records may mean that the leader's throttle is reached.
+            let has_records = response.partitions.iter().any(|it| !it.records.is_empty());
+            self.resize_throttled_response(match has_records {
+                true => self.throttled_bytes.saturating_mul(2),
+                false => self.throttled_bytes / 4,
+            });
+        }
         let answers = response.partitions.drain(..);
         let error = ErrorCode::from_code(response.error_code);
         if error.is_error() {

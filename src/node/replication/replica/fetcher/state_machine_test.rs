@@ -177,11 +177,31 @@ fn fetcher_connects_anew_now_and_then_while_every_partition_is_refused() {
 }
 
 #[test]
+fn throttled_responses_grow_until_the_rate_is_reached() {
+    let mut fetcher = ReplicaFetcher::new(1, ReplicationConfig::default().fetcher);
+    fetcher.add(partition(FIRST_THROTTLED), 0);
+    let (mut now_ms, mut sizes_kib) = (NOW, Vec::new());
+    for is_exceeded in [false, false, false, true, true, false] {
+        now_ms += 100;
+        sizes_kib.push(next_fetch(&mut fetcher, now_ms).unwrap().max_bytes >> 10);
+        let mut answer = response(&[(FIRST_THROTTLED, ErrorCode::None)]);
+        answer.responses[0].partitions[0].records = Some("records".into());
+        fetcher.on_fetch_response(MonotonicMs::at(now_ms), &mut answer.into());
+        let next = next_fetch_with_throttle(&mut fetcher, now_ms, is_exceeded);
+        assert_eq!(next.is_none(), is_exceeded);
+    }
+    assert_eq!(sizes_kib, [128, 256, 512, 1024, 512, 256]);
+    // A partition in the ISR must not be slowed down.
+    fetcher.add(partition(0), 0);
+    assert_eq!(next_fetch(&mut fetcher, now_ms).unwrap().max_bytes, 10 << 20);
+}
+
+#[test]
 fn throttled_partitions_take_turns_with_a_session_and_without() {
     for session_id in [SESSION_ID, INVALID_SESSION_ID] {
         let (mut fetcher, mut served) = (in_session(), BTreeSet::new());
         (0..20).for_each(|index| fetcher.add(partition(FIRST_THROTTLED + index), 0));
-        for now_ms in (1..=4).map(|round| NOW + round * THROTTLE_PAUSE_MS) {
+        for now_ms in (1..=4).map(|round| NOW + round * 100) {
             fetcher.on_fetch_response(
                 MonotonicMs::at(now_ms),
                 &mut response(&[]).with_session_id(session_id).into(),
