@@ -95,14 +95,14 @@ pub(super) fn run_node(
         let own_registry = registry.as_ref().map(NodeRegistry::for_console);
         observers.push(console.start(own_registry)?);
     }
-    // The registry and the healer replace the empty client id with their own.
-    let connector = || Connector::new("", OWN_CLIENT_CONNECT_TIMEOUT);
     if may_heal {
-        observers.push(self_healing::start(config.clone(), connector())?);
+        observers.push(self_healing::start()?);
     }
     if let Some(registry) = registry {
+        // The registry replaces the empty client id with its own.
+        let connector = Connector::new("", OWN_CLIENT_CONNECT_TIMEOUT);
         observers.push(registry.start(
-            own_connector(&config, &config.inter_broker_listener_name, connector())?,
+            own_connector(&config, &config.inter_broker_listener_name, connector)?,
             http::program_connections_max(descriptors::raise_soft_limit()),
         )?);
     }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::healing_link::HealingLink;
+use kavka_client::{Address, Connector};
 use kavka_concepts::activity::changes::Change;
 use kavka_config::listeners::Endpoint;
 use kavka_metrics::Distribution;
@@ -16,6 +17,10 @@ pub trait NodeView: Send + Sync {
 
     /// The listeners, with the ports that were bound.
     fn advertised(&self) -> &[Endpoint];
+
+    /// The broker's own listener between brokers, and the credentials with which it connects to such
+    /// listeners. These follow the node's key stores and stored configs.
+    fn way_to_brokers(&self) -> Option<(Address, Connector)>;
 
     fn totals(&self) -> ClientTotals;
 

@@ -131,6 +131,8 @@ impl Node {
             requests: measures_requests.then(|| self.sockets.request_metrics()),
             limits: self.sockets.connection_limits(),
             advertised: self.listeners.advertised_broker.clone(),
+            inter_broker_listener_name: self.environment.config.inter_broker_listener_name.clone(),
+            to_brokers: self.environment.security.to_brokers.clone(),
         }
     }
 

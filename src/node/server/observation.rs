@@ -6,6 +6,7 @@ use std::sync::Arc;
 use kavka_activity::healing_link::HealingLink;
 use kavka_activity::node_view::{ClientTotals, NodeView};
 use kavka_api::Broker;
+use kavka_client::{Address, Connector};
 use kavka_concepts::activity::changes::Change;
 use kavka_config::listeners::Endpoint;
 use kavka_network::ConnectionLimits;
@@ -19,6 +20,8 @@ pub(super) struct Observation {
     pub(super) requests: Option<Arc<RequestMetrics>>,
     pub(super) limits: ConnectionLimits,
     pub(super) advertised: Vec<Endpoint>,
+    pub(super) inter_broker_listener_name: String,
+    pub(super) to_brokers: Connector,
 }
 
 impl NodeView for Observation {
@@ -28,6 +31,12 @@ impl NodeView for Observation {
 
     fn advertised(&self) -> &[Endpoint] {
         &self.advertised
+    }
+
+    fn way_to_brokers(&self) -> Option<(Address, Connector)> {
+        let mut listeners = self.advertised.iter();
+        let own = listeners.find(|it| it.listener_name == self.inter_broker_listener_name)?;
+        Some((Address::new(&own.host, own.port), self.to_brokers.clone()))
     }
 
     fn healing_link(&self) -> Arc<HealingLink> {
