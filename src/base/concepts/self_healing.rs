@@ -24,10 +24,15 @@ pub enum HealingMode {
 impl HealingMode {
     /// `text` is a value of [`SELF_HEALING`].
     pub fn of(text: &str) -> Self {
-        match text {
-            "on" => Self::On,
-            "dry-run" => Self::DryRun,
-            _ => Self::Off,
+        let mut modes = [Self::On, Self::DryRun].into_iter();
+        modes.find(|it| it.name() == text).unwrap_or_default()
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::On => "on",
+            Self::DryRun => "dry-run",
+            Self::Off => "off",
         }
     }
 }

@@ -63,19 +63,11 @@ impl<'a> Healing<'a> {
 /// As in "on, done by broker 1".
 impl std::fmt::Display for Healing<'_> {
     fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        to.write_str(mode_name(self.report.mode))?;
+        to.write_str(self.report.mode.name())?;
         match self.report.mode != HealingMode::Off && self.report.is_elected {
             true => write!(to, ", done by broker {}", self.broker),
             false => Ok(()),
         }
-    }
-}
-
-pub(crate) fn mode_name(mode: HealingMode) -> &'static str {
-    match mode {
-        HealingMode::On => "on",
-        HealingMode::DryRun => "dry-run",
-        HealingMode::Off => "off",
     }
 }
 

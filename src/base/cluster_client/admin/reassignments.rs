@@ -74,17 +74,7 @@ impl Cluster {
         &self,
         targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
     ) -> ClusterResult<ByPartition<()>> {
-        self.reassign_with(targets, true).await
-    }
-
-    pub async fn reassign_with(
-        &self,
-        targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
-        allows_replication_factor_change: bool,
-    ) -> ClusterResult<ByPartition<()>> {
-        let none = MoveConditions::default();
-        self.reassign_if(targets, allows_replication_factor_change, &none)
-            .await
+        self.reassign_if(targets, true, &MoveConditions::default()).await
     }
 
     pub async fn reassign_if(

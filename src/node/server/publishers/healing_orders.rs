@@ -5,7 +5,6 @@ use std::sync::Arc;
 use crate::dynamic_config::stored_configs;
 use crate::millis;
 use kavka_activity::healing_link::{HealingLink, HealingOrders};
-use kavka_concepts::maintenance::{MAINTENANCE_BROKERS, brokers_in};
 use kavka_concepts::self_healing::{HealingMode, JOURNAL};
 use kavka_config::CurrentConfig;
 use kavka_metadata::lifecycle::incarnation;
@@ -45,7 +44,7 @@ impl MetadataPublisher for HealingPublisher {
             is_elected: elected(image) == Some(config.node_id),
             journal: stored.get(JOURNAL).cloned(),
             running: running.map(|it| it.id).collect(),
-            in_maintenance: brokers_in(stored.get(MAINTENANCE_BROKERS).map_or("", String::as_str)),
+            in_maintenance: image.configs.in_maintenance(),
         };
         if *self.link.orders.borrow() != orders {
             self.link.orders.send_replace(orders);

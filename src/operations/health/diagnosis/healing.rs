@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{listed, named, span};
-use crate::healing::{Healing, mode_name};
+use crate::healing::Healing;
 use crate::overview::Part;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::self_healing::{HealingMode, HealingPurpose, HealingStage, HealingTask, SELF_HEALING};
@@ -113,7 +113,7 @@ fn not_elected(case: &Case<'_>, healing: Healing<'_>) -> Option<Finding> {
     (is_certain && healing.report.mode != HealingMode::Off && !healing.report.is_elected).then(|| {
         let title = format!(
             "{SELF_HEALING} is {}, but no broker is elected to do it.",
-            mode_name(healing.report.mode)
+            healing.report.mode.name()
         );
         Finding::new(Kind::SelfHealingFails, Level::Advice, title, NOT_HEALED).step(
             "If a broker has just stopped, ask again. Otherwise run this version of kavka on all brokers and \
@@ -139,10 +139,7 @@ fn ignored(case: &Case<'_>) -> Finding {
 fn differing_modes(case: &Case<'_>) -> Option<Finding> {
     let mut by_mode = BTreeMap::<&str, Vec<i32>>::new();
     for it in case.overview.reports_of_running().filter_map(Healing::in_report) {
-        by_mode
-            .entry(mode_name(it.report.mode))
-            .or_default()
-            .push(it.broker);
+        by_mode.entry(it.report.mode.name()).or_default().push(it.broker);
     }
     (by_mode.len() > 1).then(|| {
         let modes = by_mode

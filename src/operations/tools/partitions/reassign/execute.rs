@@ -14,6 +14,7 @@ use super::plan::{self, Assignment, LogDirs, Plan, Replica};
 use super::throttles::{self, Throttled};
 use super::{placement, plural, refusal};
 use crate::partitions::as_java_set;
+use kavka_cluster_client::admin::reassignments::MoveConditions;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
 use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
@@ -233,7 +234,11 @@ async fn reassign(
 ) -> Vec<String> {
     let line = |partition: &TopicPartition, error: &ClusterError| format!("{partition}: {error}");
     match cluster
-        .reassign_with(targets, allows_replication_factor_change)
+        .reassign_if(
+            targets,
+            allows_replication_factor_change,
+            &MoveConditions::default(),
+        )
         .await
     {
         Ok(results) => {
