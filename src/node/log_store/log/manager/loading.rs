@@ -319,8 +319,8 @@ impl LogManager {
         self.add_loaded(folder, log, loaded)
     }
 
-    /// Adds the log to `loaded`. If an interrupted move has left two current logs of one partition, one of
-    /// them becomes a stray. The load fails if it cannot tell which.
+    /// Adds the log to `loaded`. If an interrupted move or a disk that has returned leaves two current logs
+    /// of one partition, one of them becomes a stray.
     fn add_loaded(
         &self,
         folder: &Folder,
@@ -342,13 +342,19 @@ impl LogManager {
         };
         match self.resolve_duplicate(Arc::clone(&log), Arc::clone(&other)) {
             Some((kept, extra)) => {
-                logs.insert(folder.topic_partition.clone(), kept);
-                warn!(
-                    "the move of {} to another log directory was interrupted; {} becomes a stray log",
-                    folder.topic_partition,
-                    extra.dir().display()
-                );
-                self.rename_to_stray(&extra).map(|_| ())
+                let (partition, served) = (&folder.topic_partition, kept.dir());
+                logs.insert(partition.clone(), kept);
+                match self.rename_to_stray(&extra) {
+                    Ok(stray) => warn!(
+                        "{partition} has two logs, after an interrupted move or the return of a disk. {} is served, \
+                         and the other is kept in {}. Remove that unless you need its records",
+                        served.display(),
+                        stray.display()
+                    ),
+                    // Its directory is offline now, and need not be the one that this thread loads.
+                    Err(error) => warn!("{partition}: cannot rename a surplus log: {error}"),
+                }
+                Ok(())
             }
             None => Err(LogError::InvalidLogDirectory {
                 reason: format!(

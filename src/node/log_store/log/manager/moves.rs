@@ -41,7 +41,7 @@ impl fmt::Debug for IsAssigned {
 }
 
 impl LogManager {
-    /// Must be called before the logs are loaded, because a crash during a move can leave a log twice.
+    /// Must be called before the logs are loaded, because a partition can have two of them.
     pub fn set_assigned(&self, is_assigned: impl Fn(&UnifiedLog) -> bool + Send + Sync + 'static) {
         *self.is_assigned.lock() = Some(IsAssigned(Box::new(is_assigned)));
     }
@@ -324,32 +324,40 @@ impl LogManager {
     }
 
     /// Decides between two logs of one partition, and returns the one to keep and the other. Returns `None`
-    /// unless one has all records of the other, as it does after a crash during a swap. The kept log takes
-    /// over the other's log start offset and high watermark, if they are higher.
+    /// unless they have the same topic id.
+    ///
+    /// After a crash during a swap, one continues the other. It is kept, and takes over the other's log start
+    /// offset and high watermark, if they are higher. A failed disk can also return with a log that has since
+    /// been fetched anew into another directory. The epochs of the two may then differ, by a truncation or by
+    /// compaction, and the one that the controller relies on is kept.
     pub(super) fn resolve_duplicate(
         &self,
         one: Arc<UnifiedLog>,
         other: Arc<UnifiedLog>,
     ) -> Option<(Arc<UnifiedLog>, Arc<UnifiedLog>)> {
-        // Usually both are equally long, and the metadata decides.
-        let rank = |log: &Arc<UnifiedLog>| (log.log_end_offset(), self.is_assigned_here(log));
-        let (longer, shorter) = if rank(&one) >= rank(&other) {
-            (one, other)
-        } else {
-            (other, one)
-        };
+        if !have_same_topic_id(&one, &other) {
+            return None;
+        }
+        let mut logs = [one, other];
+        // After a swap both are usually equally long, and the metadata decides.
+        logs.sort_by_key(|log| (log.log_end_offset(), self.is_assigned_here(log)));
+        let [shorter, longer] = &logs;
         let last_offset = shorter.log_end_offset() - 1;
         let is_empty = shorter.log_start_offset() > last_offset;
         // If the old folder could not be renamed, retention in the moved log may since have passed its end.
         let is_deleted = shorter.log_end_offset() <= longer.log_start_offset();
         // If both have the shorter log's last record in the same leader epoch, they agree up to there.
         let is_prefix = || longer.epoch_for_offset(last_offset) == shorter.epoch_for_offset(last_offset);
-        let is_dispensable = is_empty || is_deleted || is_prefix();
-        if !have_same_topic_id(&longer, &shorter) || !is_dispensable {
-            return None;
+        // After an unclean election, the newer log can be the shorter one.
+        let is_newer = !is_empty && shorter.epoch_for_offset(last_offset) > longer.latest_epoch();
+        if !is_newer && (is_empty || is_deleted || is_prefix()) {
+            take_over_start_and_high_watermark(longer, shorter);
+        } else {
+            // The sort is stable, so the longer log wins a tie.
+            logs.sort_by_key(|log| (self.is_assigned_here(log), log.latest_epoch()));
         }
-        take_over_start_and_high_watermark(&longer, &shorter);
-        Some((longer, shorter))
+        let [extra, kept] = logs;
+        Some((kept, extra))
     }
 
     fn is_assigned_here(&self, log: &UnifiedLog) -> bool {

@@ -295,24 +295,36 @@ fn of_two_copies_the_one_of_the_log_s_topic_goes_on() {
 }
 
 #[test]
-fn two_logs_of_which_none_is_the_other_s_beginning_stop_the_start() {
-    let disk = Arc::new(SimDisk::new());
-    for (dir, epoch) in [("/a", 3), ("/b", 4)] {
-        let manager = open_manager(disk.clone(), TestClock::at(NOW), &[PathBuf::from(dir)]);
+fn of_two_logs_that_differ_the_assigned_or_else_the_newer_one_is_served_and_the_other_kept() {
+    // The log in /a is the older and the longer one. Its start may lie beyond the other's end.
+    for (assigned, start_in_a, served, other) in [
+        ("/a", 0, "/a", "/b"),
+        ("/b", 0, "/b", "/a"),
+        ("/b", 5, "/b", "/a"),
+        ("/neither", 0, "/b", "/a"),
+    ] {
+        let disk = Arc::new(SimDisk::new());
+        for (dir, epoch, start, end) in [("/a", 3, start_in_a, 10), ("/b", 4, 0, 2)] {
+            let manager = open_manager(disk.clone(), TestClock::at(NOW), &[PathBuf::from(dir)]);
+            load(&manager);
+            let log = manager
+                .get_or_create(&tp(), Some(TOPIC_ID), LogConfig::default(), None)
+                .unwrap();
+            log.append_as_leader(&batch(end, 10, NOW), epoch, AppendOrigin::Client, NOW)
+                .unwrap();
+            log.update_high_watermark(log.log_end_offset());
+            log.maybe_increment_log_start_offset(start).unwrap();
+            drop(log);
+            manager.shutdown(1).unwrap();
+        }
+        let manager = open(&disk);
+        manager.set_assigned(move |log| *log.parent_dir() == *Path::new(assigned));
         load(&manager);
-        let log = manager
-            .get_or_create(&tp(), Some(TOPIC_ID), LogConfig::default(), None)
-            .unwrap();
-        log.append_as_leader(&batch(2, 10, NOW), epoch, AppendOrigin::Client, NOW)
-            .unwrap();
-        drop(log);
-        manager.shutdown(1).unwrap();
+        let log = manager.get(&tp()).unwrap();
+        assert_eq!(*log.parent_dir(), *Path::new(served), "{assigned} {start_in_a}");
+        assert_eq!(log.log_start_offset(), 0);
+        assert!(folders(&disk, other)[0].ends_with("-stray"));
     }
-    let manager = open(&disk);
-    let error = manager
-        .load_logs(&|_| LogConfig::default(), &|_| LogStanding::Assigned)
-        .unwrap_err();
-    assert!(error.to_string().contains("Duplicate log directories"), "{error}");
 }
 
 #[test]
