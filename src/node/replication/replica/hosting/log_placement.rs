@@ -10,6 +10,7 @@ use std::sync::{Arc, LazyLock};
 use uuid::Uuid;
 
 use crate::ReplicaManager;
+use crate::hosting::hosted_partitions::HostedPartition;
 use kavka_concepts::TopicPartition;
 use kavka_log::{Folder, FolderKind, LogError, LogStanding, UnifiedLog};
 use kavka_metadata::partition::{PartitionRegistration, directory_id};
@@ -153,7 +154,7 @@ impl ReplicaManager {
     }
 
     pub(super) fn load_logs(&self, image: &Arc<MetadataImage>) -> Result<(), LogError> {
-        // A crash during a move can leave a log in two directories. This tells which one the metadata names.
+        // A partition can have a log in two directories. This tells which one the metadata names.
         let (assigned, directories) = (image.clone(), self.directories.clone());
         self.log_manager()
             .set_assigned(move |log| directories.is_assigned(&assigned, log));
@@ -204,6 +205,38 @@ impl ReplicaManager {
         Ok(log)
     }
 
+    /// A replica that is taken from this broker and given back loses its directory in the metadata. If the
+    /// broker learns of both at once, it opens no log, and so has to tell the controller here.
+    pub(super) fn correct_directory(&self, name: &TopicPartition) {
+        let Some((topic_id, registration)) = self.assignment(name) else {
+            return;
+        };
+        let node_id = self.config.node_id;
+        let assigned = registration.directory_of(node_id);
+        let is_unassigned = assigned == Some(directory_id::UNASSIGNED);
+        match self.hosted_partition(name).filter(|it| it.topic_id() == topic_id) {
+            // A replica that withdraws names its directory when it returns.
+            Some(HostedPartition::Online(partition))
+                if is_unassigned && !partition.wants_to_be_withdrawn() =>
+            {
+                self.announce_directory(&partition);
+            }
+            // The controller would wait for ever for this replica to catch up. One that it may still elect
+            // keeps its directory, where the next start may adopt the copy of a move.
+            Some(HostedPartition::Offline(_)) => {
+                let dir = assigned.and_then(|id| self.directories.dir_of(id));
+                let seems_online =
+                    is_unassigned || dir.is_some_and(|dir| self.log_manager().is_log_dir_online(dir));
+                let is_relied_on = registration.isr.contains(&node_id) || registration.elr.contains(&node_id);
+                if seems_online && !is_relied_on && !registration.isr.is_empty() {
+                    self.directories
+                        .assign(topic_id, name.partition, directory_id::LOST, None);
+                }
+            }
+            _ => {}
+        }
+    }
+
     /// True if a move has left its future log in the `assigned` directory. The controller has then accepted
     /// it.
     fn has_accepted_move(&self, name: &TopicPartition, topic_id: Uuid, assigned: Option<Uuid>) -> bool {
@@ -252,7 +285,7 @@ mod log_placement_test {
     use crate::test_support::{Fixture, NODE, topic};
     use kavka_io::disk::Disk;
     use kavka_metadata::{MetadataProvenance, MetadataPublisher};
-    use kavka_protocol::records::metadata::RemoveTopicRecord;
+    use kavka_protocol::records::metadata::{PartitionChangeRecord, RemoveTopicRecord};
 
     #[test]
     fn copy_of_a_move_gets_its_lost_topic_id_back() {
@@ -274,6 +307,42 @@ mod log_placement_test {
         fixture.publish(&records);
         let future = fixture.manager.log_manager().future(log.topic_partition());
         assert_eq!(future.and_then(|future| future.topic_id()), Some(id));
+    }
+
+    #[test]
+    fn replica_that_leaves_and_returns_in_one_update_tells_the_controller_where_it_is() {
+        let (id, own) = (Uuid::from_u128(100), crate::test_support::directory_id);
+        let reassigned = |replicas: &[i32], directories: &[Uuid]| {
+            MetadataRecord::from(PartitionChangeRecord {
+                topic_id: id,
+                replicas: Some(replicas.to_vec()),
+                directories: Some(directories.to_vec()),
+                ..Default::default()
+            })
+        };
+        for (has_failed, given, told) in [
+            (false, directory_id::UNASSIGNED, own(0)),
+            (true, directory_id::UNASSIGNED, directory_id::LOST),
+            (true, own(1), directory_id::LOST),
+        ] {
+            let fixture = Fixture::on_dirs(Arc::default(), Arc::default(), &["/a", "/b"]);
+            let (manager, both) = (&fixture.manager, [NODE + 1, NODE]);
+            let mut records = topic("t", id, &both, &[NODE + 1]);
+            if let [_, MetadataRecord::Partition(partition)] = &mut records[..] {
+                partition.directories = vec![own(9), own(0)];
+            }
+            fixture.publish(&records);
+            if has_failed {
+                manager.log_manager().fail_log_dir(Path::new("/a"));
+                manager.mark_offline(&manager.online_partitions());
+            }
+            assert_eq!(manager.directories.pending(), 0);
+            fixture.publish(&[
+                reassigned(&[NODE + 1], &[own(9)]),
+                reassigned(&both, &[own(9), given]),
+            ]);
+            assert_eq!(manager.directories.pending_directory(id, 0), Some(told));
+        }
     }
 
     #[test]

@@ -170,6 +170,8 @@ impl ReplicaManager {
             let mut update = |name: TopicPartition| {
                 if threads::allowing_syncs(false, || self.update_role_or_stop(&name)) {
                     stopped.push(name);
+                } else {
+                    self.correct_directory(&name);
                 }
                 self.reconcile_queues.report_progress(queue);
             };
@@ -190,7 +192,7 @@ impl ReplicaManager {
     }
 
     /// The topic id and the registration, if the newest metadata assigns the partition to this broker.
-    fn assignment(&self, name: &TopicPartition) -> Option<(Uuid, Arc<PartitionRegistration>)> {
+    pub(super) fn assignment(&self, name: &TopicPartition) -> Option<(Uuid, Arc<PartitionRegistration>)> {
         let image = self.metadata.load();
         let topic = image.topics.by_name(&name.topic)?;
         let registration = topic.partitions.get(&name.partition)?;

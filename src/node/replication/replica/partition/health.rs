@@ -48,7 +48,6 @@ impl Partition {
         }
     }
 
-    #[cfg(any(test, feature = "testing"))]
     pub fn wants_to_be_withdrawn(&self) -> bool {
         self.handover.lock().wants_to_be_withdrawn()
     }
