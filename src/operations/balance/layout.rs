@@ -196,6 +196,12 @@ impl Layout {
     }
 }
 
+impl Broker {
+    pub(super) fn is_open(&self) -> bool {
+        self.disks.iter().any(Disk::is_open)
+    }
+}
+
 impl Disk {
     /// Whether it may receive replicas.
     pub(super) fn is_open(&self) -> bool {

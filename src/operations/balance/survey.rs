@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use super::executor::Reports;
 use super::layout::{Broker, Disk, Drain, Layout, PartitionLayout, Replica};
 use super::retention;
 use kavka_cluster_client::admin::log_dirs::LogDir;
@@ -70,14 +71,44 @@ pub(super) async fn look(cluster: &Cluster) -> ToolResult<Layout> {
     })
 }
 
-/// A look for a plan, which must also know the brokers' retention and which of them are in maintenance.
+/// A look for a plan, which must also know the brokers' retention and what they report.
 pub async fn look_to_plan(cluster: &Cluster) -> ToolResult<Layout> {
+    Ok(look_with_reports(cluster).await?.0)
+}
+
+/// The reports fail if a live broker does not answer, because its silence must not pass for a lack of damage.
+pub(super) async fn look_with_reports(cluster: &Cluster) -> ToolResult<(Layout, ClusterResult<Reports>)> {
     let mut layout = look(cluster).await?;
     let impatient = impatient(cluster, BROKER_TIMEOUT);
     retention::add_to(&mut layout, &impatient).await?;
-    let report = impatient.node_report().await.ok().flatten();
-    layout.in_maintenance = report.unwrap_or_default().in_maintenance;
-    Ok(layout)
+    let mut reports = Reports::new();
+    let mut silence = Ok(());
+    for (id, answer) in ask_for_reports(&impatient, |id| layout.is_live(id)).await {
+        match answer {
+            Ok(report) => reports.extend(report.map(|report| (id, report))),
+            Err(error) => silence = Err(error),
+        }
+    }
+    if let Some(report) = reports.values().next() {
+        layout.in_maintenance.clone_from(&report.in_maintenance);
+    }
+    heed_full_disks(&mut layout, &reports);
+    Ok((layout, silence.map(|()| reports)))
+}
+
+/// A disk may refuse appends although it has free bytes: for lack of inodes, under a quota, or because of
+/// `kavka.log.min.free.bytes`. A move to it would never end, so it counts as having no room at all.
+pub(super) fn heed_full_disks(layout: &mut Layout, reports: &Reports) {
+    for broker in &mut layout.brokers {
+        for trouble in reports.get(&broker.id).into_iter().flat_map(|it| &it.troubles) {
+            if let TroubleKind::DiskFull { path, .. } = &trouble.kind
+                && let Some(disk) = broker.disks.iter_mut().find(|it| it.path == *path)
+                && let Some(total_bytes) = disk.total_bytes
+            {
+                disk.other_bytes = total_bytes.saturating_sub(disk.replica_bytes);
+            }
+        }
+    }
 }
 
 /// The reports of those brokers that give one soon.
@@ -87,15 +118,6 @@ pub async fn reports(cluster: &Cluster) -> BTreeMap<i32, NodeReport> {
         .into_iter()
         .filter_map(|(id, report)| Some((id, report.ok()??)))
         .collect()
-}
-
-/// Fails if a live broker does not answer, because its silence must not pass for a lack of damage.
-pub(super) async fn all_reports(cluster: &Cluster, layout: &Layout) -> ToolResult<BTreeMap<i32, NodeReport>> {
-    let mut reports = BTreeMap::new();
-    for (id, report) in ask_for_reports(&impatient(cluster, BROKER_TIMEOUT), |id| layout.is_live(id)).await {
-        reports.extend(report?.map(|report| (id, report)));
-    }
-    Ok(reports)
 }
 
 /// The partitions of which a broker cannot serve some records, each with that broker.
@@ -254,8 +276,11 @@ fn partition(
         let live_broker = brokers.iter().find(|broker| broker.id == *id && broker.is_live);
         // The controller may not have heard of a failed disk yet. So a replica also counts as offline if its
         // broker has such a disk and does not list the replica.
-        let is_lost = |broker: &Broker| found.is_none() && broker.disks.iter().any(|disk| disk.is_offline);
+        let has_log = found.is_some_and(|it| it.disk.is_some());
+        let is_lost = |broker: &Broker| !has_log && broker.disks.iter().any(|disk| disk.is_offline);
         let is_offline = described.offline_replicas.contains(id) || live_broker.is_none_or(is_lost);
+        // A copy to another disk outlives the failure of its source, but is no move, since it can never end.
+        let found = found.filter(|_| has_log || !is_offline);
         Replica {
             broker: *id,
             is_offline,

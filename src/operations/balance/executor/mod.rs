@@ -157,6 +157,8 @@ pub(super) struct Executor<'a, S> {
     met: Needs,
     last_writes: BTreeMap<Key, LastWrite>,
     pacer: Pacer,
+    /// What others have stored for single brokers. It comes before rates that we set for the whole cluster.
+    pub(super) rates_of_brokers: Configs,
     /// True once the user has turned out to lack the permission for throttles.
     is_unthrottled: bool,
     pub(super) tally: Tally,
@@ -171,6 +173,7 @@ impl<'a, S: Site> Executor<'a, S> {
             met: Needs::new(),
             last_writes: BTreeMap::new(),
             pacer: Pacer::default(),
+            rates_of_brokers: Configs::new(),
             is_unthrottled: false,
             tally: Tally::default(),
         }
@@ -200,8 +203,12 @@ impl<'a, S: Site> Executor<'a, S> {
                 .started
                 .insert(change.partition.clone(), change.after.clone());
         }
+        let (owners, too_low) = (
+            self.site.rate_owners(layout),
+            self.pacer.too_low(&self.rates_of_brokers),
+        );
         let needs = match rate {
-            Some(rate) => throttle::configs(layout, &self.journal, &self.site.rate_owners(layout), rate),
+            Some(rate) => throttle::configs(layout, &self.journal, &owners, rate, &too_low),
             None => Needs::new(),
         };
         // This also saves the journal.

@@ -15,10 +15,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::Reports;
+use super::journal::{Configs, Key, Owner};
 use crate::layout::{Layout, PartitionLayout};
+use kavka_cluster_client::admin::configs::{FOLLOWER_RATE, LEADER_RATE};
 use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
-use kavka_concepts::node_report::NodeReport;
 
 const MIB: u64 = 1 << 20;
 const FIRST_RATE: u64 = 16 * MIB;
@@ -44,8 +46,6 @@ const NOTICEABLE_MICROS: u64 = 1_000;
 const CALM_STRAIN: f64 = 0.85;
 /// A step that hurts adds two strikes, and any other takes one away. So one spike does not lower the rate.
 const STRIKES_MAX: u32 = 3;
-
-type Reports = BTreeMap<i32, NodeReport>;
 
 /// One of the three throttles of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -94,6 +94,8 @@ pub(crate) struct Pacer {
     copies: BTreeMap<(TopicPartition, Throttle), Copying>,
     /// When a copy behind each throttle last got closer to its end. They may take turns.
     gained_at: BTreeMap<Throttle, Duration>,
+    /// The highest rate that the moves behind each throttle have needed.
+    needs: BTreeMap<Throttle, u64>,
     stored_bytes: u64,
     lagging: BTreeSet<(TopicPartition, i32)>,
     /// The longest wait at any broker just before the moves began.
@@ -113,7 +115,7 @@ impl Pacer {
         now: Duration,
         layout: &Layout,
         running: &[&PartitionLayout],
-        reports: &BTreeMap<i32, NodeReport>,
+        reports: &Reports,
     ) -> u64 {
         if running.is_empty() && self.moved_at + BREAK <= now {
             *self = Self::default();
@@ -141,6 +143,32 @@ impl Pacer {
             ..Step::default()
         };
         rate
+    }
+
+    /// Those of these rates of single brokers under which a move would hardly end, or never.
+    pub(super) fn too_low(&self, rates: &Configs) -> Vec<Key> {
+        let too_low = self.needs.iter().filter_map(|(throttle, need)| {
+            let key = match *throttle {
+                Throttle::Leader(id) => (Owner::Broker(id), LEADER_RATE.to_owned()),
+                Throttle::Follower(id) => (Owner::Broker(id), FOLLOWER_RATE.to_owned()),
+                Throttle::LogDirs(_) => return None,
+            };
+            let rate: u64 = rates.get(&key)?.as_ref()?.parse().ok()?;
+            (rate < *need).then_some(key)
+        });
+        too_low.collect()
+    }
+
+    fn note_needs(&mut self, seconds: f64) {
+        let traffic = self.step.traffic.iter();
+        let writes = traffic.map(|(throttle, it)| (*throttle, (2.0 * it.written as f64 / seconds) as u64));
+        let stalls = self.copies.iter().flat_map(|((_, target), copy)| {
+            [*target, Throttle::Leader(copy.leader)].map(|throttle| (throttle, copy.rate_min))
+        });
+        for (throttle, need) in writes.chain(stalls) {
+            let highest = self.needs.entry(throttle).or_default();
+            *highest = need.max(*highest);
+        }
     }
 
     fn watch_cluster(&mut self, layout: &Layout) {
@@ -222,6 +250,7 @@ impl Pacer {
 
     fn next_rate(&mut self, now: Duration, strain: Option<f64>, reports: &Reports) -> u64 {
         let seconds = (now - self.step.began).as_secs_f64();
+        self.note_needs(seconds);
         let busiest = |bytes: fn(&Traffic) -> u64| {
             let most = self.step.traffic.values().map(bytes).max();
             (most.unwrap_or(0) as f64 / seconds).min(RATE_MAX as f64) as u64

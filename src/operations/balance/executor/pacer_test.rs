@@ -3,7 +3,7 @@
 use super::*;
 use crate::layout::Replica;
 use crate::test_support::{partition, roomy_brokers};
-use kavka_concepts::node_report::ProduceWaits;
+use kavka_concepts::node_report::{NodeReport, ProduceWaits};
 
 const LOOK: Duration = Duration::from_millis(500);
 const AT_REST_MICROS: u64 = 10_000;
@@ -114,6 +114,23 @@ fn idle_cluster_soon_moves_at_full_speed_and_the_rate_stays_near_that() {
         .run();
         assert!(outcome.seconds.unwrap() <= 24, "{outcome:?}");
         assert_eq!(outcome.rates, [16, 64, 256, 1024]);
+    }
+}
+
+#[test]
+fn rate_of_a_broker_is_too_low_if_the_writes_or_a_stall_need_more() {
+    let key = |id, name: &str| (Owner::Broker(id), name.to_owned());
+    let keys = [key(0, LEADER_RATE), key(3, FOLLOWER_RATE)];
+    let rates = Configs::from(keys.clone().map(|key| (key, Some((3 * MIB).to_string()))));
+    // The leader sends each write three times. In the last case nothing arrives.
+    for (written, copied, expected) in [(0, 3, &keys[..0]), (1, 2, &keys[..1]), (0, 0, &keys[..])] {
+        let mut pacer = Pacer::default();
+        for second in 0..30 {
+            let layout = MODEL.layout((1000 + written * second) * MIB, copied * second * MIB, 0);
+            let (running, now) = (Vec::from_iter(&layout.partitions), Duration::from_secs(second));
+            pacer.rate(now, &layout, &running, &MODEL.reports(100, true));
+        }
+        assert_eq!(pacer.too_low(&rates), expected);
     }
 }
 

@@ -21,7 +21,14 @@ const RATES: [&str; 3] = [LEADER_RATE, FOLLOWER_RATE, LOG_DIR_RATE];
 pub(super) type Needs = BTreeMap<Key, BTreeSet<String>>;
 
 /// What the moves in the journal need, whether they run already or are about to. `owners` get the rates.
-pub(super) fn configs(layout: &Layout, journal: &Journal, owners: &[Owner], bytes_per_second: u64) -> Needs {
+/// A replica is not listed if that would put it under one of the rates that are `too_low` for a move to end.
+pub(super) fn configs(
+    layout: &Layout,
+    journal: &Journal,
+    owners: &[Owner],
+    bytes_per_second: u64,
+    too_low: &[Key],
+) -> Needs {
     let mut configs = Needs::new();
     // Each moving partition lists its old replicas as throttled leaders, and its new ones as followers.
     for (name, target) in &journal.started {
@@ -35,7 +42,12 @@ pub(super) fn configs(layout: &Layout, journal: &Journal, owners: &[Owner], byte
         if new.is_empty() {
             continue;
         }
-        for (config, brokers) in [(LEADER_REPLICAS, old), (FOLLOWER_REPLICAS, new)] {
+        let sides = [
+            (LEADER_REPLICAS, LEADER_RATE, old),
+            (FOLLOWER_REPLICAS, FOLLOWER_RATE, new),
+        ];
+        for (config, rate, mut brokers) in sides {
+            brokers.retain(|id| !too_low.contains(&(Owner::Broker(*id), rate.to_owned())));
             let list = configs
                 .entry((Owner::Topic(name.topic.clone()), config.to_owned()))
                 .or_default();

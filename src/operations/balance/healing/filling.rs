@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::Survey;
-use super::needs::{is_open, wishes};
+use super::needs::wishes;
 use super::watch::{Times, Watch};
 use crate::layout::{Broker, Disk, Drain};
 use crate::planner::{self, Bounds};
@@ -71,7 +71,7 @@ fn underfilled(survey: &Survey, unfinished: &BTreeMap<i32, u32>) -> BTreeSet<i32
     let has_few = |now: usize, due: usize| now * 4 < due * 3;
     let is_nearly_empty = |now: u64, due: u64| now < due / 4;
     // A plan takes seconds in a large cluster, so none is made unless some broker or disk is far behind.
-    let open = || layout.brokers.iter().filter(|it| is_open(it));
+    let open = || layout.brokers.iter().filter(|it| it.is_open());
     let counts = || open().map(|it| it.disks.iter().map(|disk| disk.replica_count).sum::<usize>());
     let has_uneven_disks = |broker: &Broker| {
         let sizes = || {

@@ -317,7 +317,7 @@ fn disk_that_refuses_appends_gives_away_replicas_that_have_withdrawn() {
         troubles,
         ..NodeReport::default()
     };
-    heed_full_disks(&mut layout, &[(id, report)].into());
+    survey::heed_full_disks(&mut layout, &[(id, report)].into());
     let bounds = Bounds {
         scope: Scope::FullDisks([id].into()),
         ..Bounds::default()

@@ -38,7 +38,6 @@ use kavka_activity::healing_link::{HealingLink, HealingOrders};
 use kavka_client::{Address, Connector};
 use kavka_cluster_client::{ClientSettings, Cluster};
 use kavka_concepts::activity::changes::Change;
-use kavka_concepts::node_report::TroubleKind;
 use kavka_concepts::self_healing::{HEALER_CLIENT_ID, HealingMode, HealingPurpose, HealingReport};
 use kavka_io::clock::Clock;
 use kavka_shell::ToolResult;
@@ -118,21 +117,6 @@ fn has_work(orders: &HealingOrders) -> bool {
     orders.is_elected && (orders.mode != HealingMode::Off || has_leftovers())
 }
 
-/// A disk may refuse appends although it has free bytes: for lack of inodes, under a quota, or because of
-/// `kavka.log.min.free.bytes`. A move to it would never end, so it counts as having no room at all.
-fn heed_full_disks(layout: &mut Layout, reports: &Reports) {
-    for broker in &mut layout.brokers {
-        for trouble in reports.get(&broker.id).into_iter().flat_map(|it| &it.troubles) {
-            if let TroubleKind::DiskFull { path, .. } = &trouble.kind
-                && let Some(disk) = broker.disks.iter_mut().find(|it| it.path == *path)
-                && let Some(total_bytes) = disk.total_bytes
-            {
-                disk.other_bytes = total_bytes.saturating_sub(disk.replica_bytes);
-            }
-        }
-    }
-}
-
 impl Term<'_> {
     fn orders(&self) -> HealingOrders {
         self.link.orders.borrow().clone()
@@ -199,16 +183,14 @@ impl Term<'_> {
     async fn survey(&self, cluster: &Cluster) -> ToolResult<Survey> {
         cluster.prefer(self.own_address.clone());
         let registered = cluster.registrations_with_fenced().await?.nodes;
-        let mut layout = survey::look_to_plan(cluster).await?;
-        let reports = survey::all_reports(cluster, &layout).await?;
-        heed_full_disks(&mut layout, &reports);
+        let (layout, reports) = survey::look_with_reports(cluster).await?;
         Ok(Survey {
             layout,
             registered: registered
                 .into_iter()
                 .map(|it| (it.node.id, it.node.rack))
                 .collect(),
-            reports,
+            reports: reports?,
             orders: self.orders(),
         })
     }
@@ -239,6 +221,11 @@ impl Term<'_> {
         executor.tally.refusals.clear();
         let rate = executor.adapt_rate(self.decider.now(), layout, &survey.reports);
         let starting = Vec::from_iter(&decision.starting);
+        if !executor.journal.started.is_empty() {
+            executor
+                .rates_of_brokers
+                .extend(site.rates_of_brokers(layout).await);
+        }
         // A topic whose configs cannot be changed must not stop all healing. If the journal could not be
         // written, no move starts.
         executor.prepare(layout, &starting, Some(rate)).await?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::watch::{self, Condition, Times, Watch};
 use super::{Survey, Task};
 use crate::MIN_DIFFERENCE_BYTES;
-use crate::layout::{Broker, Disk, Drain, Layout, PartitionLayout};
+use crate::layout::{Broker, Drain, Layout, PartitionLayout};
 use crate::planner::Wishes;
 use kavka_concepts::self_healing::{HealingPurpose, HealingStage, HealingTask};
 
@@ -110,7 +110,7 @@ pub(super) fn find(survey: &Survey, watch: &Watch, to_fill: &BTreeSet<i32>) -> V
 /// Fails if none of the broker's offline replicas has another broker to go to, so that nobody counts on a
 /// rebuild that will not come.
 fn check_other_brokers(layout: &Layout, id: i32) -> Result<(), String> {
-    let open = Vec::from_iter(layout.brokers.iter().filter(|it| is_open(it)));
+    let open = Vec::from_iter(layout.brokers.iter().filter(|it| it.is_open()));
     let can_go = |partition: &PartitionLayout| {
         let lacks = |broker: &&Broker| partition.replicas.iter().all(|it| it.broker != broker.id);
         let is_offline_here = partition
@@ -127,10 +127,6 @@ fn check_other_brokers(layout: &Layout, id: i32) -> Result<(), String> {
                 .to_owned(),
         ),
     }
-}
-
-pub(super) fn is_open(broker: &Broker) -> bool {
-    broker.disks.iter().any(Disk::is_open)
 }
 
 /// A fill is never urgent, and one that is planned during a rolling restart would come out uneven. It does

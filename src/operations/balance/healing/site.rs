@@ -102,6 +102,13 @@ impl<'a> HealerSite<'a> {
         self.wanted.borrow_mut().tasks.clone_from(tasks);
     }
 
+    /// The rates that are stored for single brokers. One that does not answer is left out.
+    pub(super) async fn rates_of_brokers(&self, layout: &Layout) -> Configs {
+        let keys_of = |id| [LEADER_RATE, FOLLOWER_RATE].map(|name| (Owner::Broker(id), name.to_owned()));
+        let keys = Vec::from_iter(layout.live_brokers().into_iter().flat_map(keys_of));
+        requests::read_configs(self.cluster, &keys).await.0
+    }
+
     /// True if somebody else has written or deleted the journal.
     pub(super) fn is_overtaken(&self) -> bool {
         revision_of(self.link.orders.borrow().journal.as_deref()) != self.wanted.borrow().revision

@@ -97,9 +97,7 @@ pub(super) async fn give_up(call: &Call, cluster: &Cluster, facts: &Facts) -> To
         );
     }
     let brokers = survey::look(cluster).await?.brokers;
-    let open = brokers
-        .iter()
-        .filter(|it| it.disks.iter().any(|disk| disk.is_open()));
+    let open = brokers.iter().filter(|it| it.is_open());
     let open = Vec::from_iter(open.map(|broker| broker.id));
     let mut targets = BTreeMap::new();
     let is_lost = |it: &&&HeldPartition| !it.replicas.iter().any(|id| facts.unfenced.contains(id));
