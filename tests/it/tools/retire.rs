@@ -198,6 +198,9 @@ fn last_copy_of_a_dead_broker_is_given_up_only_on_request() {
     assert_eq!(cluster.produce("sole", 0, "new"), 0);
     cluster.exchange_disk(3);
     cluster.node(3).start_again();
+    wait_until("broker 3 runs again", || {
+        tool::run(address, "configs --broker 3 --describe").code == 0
+    });
     assert!(!is_cordoned(address, 3));
 
     let mistyped = Retire::start(address, "--node 33 --execute --output json").ends_with(0);
