@@ -195,7 +195,11 @@ fn simulate(_seed: u64) {
     let world = &mut world;
     set_for_cluster(world, SELF_HEALING, pick(&settings(10)));
     suffer_faults(world);
-    activities.dismiss(&["an administrator", "a recreator of a topic"]);
+    activities.dismiss(&[
+        "an administrator",
+        "a recreator of a topic",
+        "a switch of the tiering",
+    ]);
     give_room(world);
     set_for_cluster(world, SELF_HEALING, pick(&settings(8)));
     even_out_retention(world);
@@ -270,15 +274,23 @@ fn relieve_at_rest(world: &mut World) {
     note_cause(world);
     // Racks can forbid each move.
     let has_target = setup.healing.unwrap().racks == 0 && open_brokers(world).len() > setup.replicas;
-    await_rest(world, 1, |world| {
+    let is_still_full = |world: &World| {
         let free = sized_disk(world, id).space(dir.as_ref()).unwrap().usable_bytes;
         // Stray logs may be all that fills it.
-        let invariants = world.invariants.borrow();
-        let mut logs = invariants.partitions.values().filter_map(|it| it.log(id));
-        let has_records = logs.any(|log| log.parent_path() == Path::new(dir) && log.size_in_bytes() > 0);
-        (has_target && has_records && free < size * 14 / 100)
-            .then(|| format!("{dir} of broker {id} is not relieved"))
-    });
+        let broker = world.machines[&id].node.as_ref()?.services()?;
+        let described = broker.replica_manager.log_manager().describe_log_dirs(None);
+        let content = described
+            .into_iter()
+            .find(|it| it.path == Path::new(dir))?
+            .content?;
+        let has_records = content.replicas.iter().any(|it| it.size_in_bytes > 0);
+        (has_records && free < size * 14 / 100).then(|| format!("{dir} of broker {id} is not relieved"))
+    };
+    match has_target {
+        true => await_rest(world, 1, is_still_full),
+        // The directory may refuse appends, and then its replicas cannot be in sync until it has room again.
+        false => world.run_for(3 * setup.healing.unwrap().delay_ms),
+    }
     give_room(world);
 }
 
