@@ -237,8 +237,8 @@ class Story:
             share = DATA_BYTES / [RACKS[other] for other in running].count(RACKS[n])
             assert 0.9 < stored[n] / share < 1.1, f"the bytes are {stored}"
         assert max(leaders.values()) - min(leaders[n] for n in running) <= 1, f"the leaders are {leaders}"
-        # A plan evens out the leaders of all topics together, and those of one topic only roughly.
-        assert max(busy.values()) <= 1.5 * PARTITIONS / len(running), f"the leaders of orders are {busy}"
+        # `retire` changes the leaders only of the partitions that it moves.
+        assert max(busy.values()) - min(busy[n] for n in running) <= 2, f"the leaders of orders are {busy}"
 
     def nothing_is_left_to_do(self) -> None:
         kinds = ("--entity-type topics", "--entity-type brokers", "--broker-defaults")

@@ -549,6 +549,19 @@ fn drain_names_sole_replicas_and_refuses_too_few_brokers() {
 }
 
 #[test]
+fn leaders_of_each_topic_become_even_although_the_totals_are() {
+    let busy = (0..6).map(|index| partition("busy", index, 0, &[0, 1, 2]));
+    let idle = (0..12).map(|index| partition("idle", index, 0, &[1 + index % 2, 2 - index % 2, 0]));
+    let layout = Layout::new(roomy_brokers(3), busy.chain(idle).collect());
+    let after = applied(&layout, &plan(&layout, &balancing()).changes);
+    for (topic, share) in [("busy", 2), ("idle", 4)] {
+        let of_topic = || after.partitions.iter().filter(|it| *it.name.topic == *topic);
+        let leads = |id| of_topic().filter(|it| it.replicas[0].broker == id).count();
+        assert_eq!([0, 1, 2].map(leads), [share; 3], "{topic}");
+    }
+}
+
+#[test]
 #[ignore = "scripts/test-long runs it in a release build"]
 fn plans_200_000_partitions_on_100_brokers() {
     for (partitions_of_a_topic, racks) in [(200_000, 0), (100, 3), (100, 5), (1, 0)] {
