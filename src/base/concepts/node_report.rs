@@ -57,14 +57,19 @@ pub struct NodeReport {
     pub version: String,
     /// The entries of `kavka.protected.topics` that the node enforces, if the report is complete.
     pub protected_topics: Option<Vec<String>>,
+    /// The key and value of each rule for topics that the node would enforce as the active controller. There
+    /// are none unless the report is complete. It is `None` for a node that is too old to have rules.
+    pub topic_rules: Option<BTreeMap<String, String>>,
+    /// From the active controller, if its report is complete: the topics that break a rule, by its key.
+    pub broken_rules: BTreeMap<String, Vec<String>>,
     /// The marked topics, if the topic with the state of mirrors does not exist.
     pub marks_without_state: Vec<String>,
     /// Who keeps opening connections or producers, if the report is complete.
     pub growth: Vec<Growth>,
     /// The topics that the broker has created on first use in the last day, and when, if it is complete.
     pub created_on_first_use: Vec<(String, i64)>,
-    /// From the active controller: the versions and the protected topics of the other voters that are no
-    /// brokers.
+    /// From the active controller: the versions, the protected topics and the rules of the other voters that
+    /// are no brokers.
     pub standbys: Vec<NodeReport>,
     /// True if the broker gets no metadata, but has learned from other brokers where its clients must go.
     pub knows_newer_leaders: bool,

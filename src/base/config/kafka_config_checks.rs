@@ -1,6 +1,7 @@
 //! The rules that relate several keys to each other (Kafka's `KafkaConfig.validateValues`).
 
 use super::listeners::LISTENER_LIMITS;
+use super::topic_rules::{NAME_PATTERN, check_rule};
 use super::{ConfigError, KafkaConfig, ListenerSettings, group_config, protected_topics};
 
 /// The ids of none, gzip, snappy, lz4 and zstd.
@@ -19,6 +20,9 @@ impl KafkaConfig {
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         self.check_topic_defaults()?;
         protected_topics::check_entries(self.file_properties())?;
+        if let Some(pattern) = self.file_properties().get(NAME_PATTERN) {
+            check_rule(NAME_PATTERN, pattern)?;
+        }
         let in_file = self.file_properties().get("kavka.maintenance.brokers");
         require!(
             in_file.is_none_or(|list| list.trim().is_empty()),

@@ -34,6 +34,7 @@ pub mod support;
 pub mod text;
 pub mod tiering;
 mod topic_config;
+pub mod topic_rules;
 pub mod value;
 pub mod warnings;
 

@@ -104,7 +104,7 @@ fn entries_in(configs: &BTreeMap<String, String>) -> Vec<String> {
 }
 
 /// A join on a foreign key has two repartition topics with other names, in capitals unless the join is named.
-fn is_purged_by_streams(topic: &str) -> bool {
+pub(super) fn is_purged_by_streams(topic: &str) -> bool {
     let has = |part: &str| topic.to_ascii_lowercase().contains(part);
     topic.ends_with("-repartition")
         || (topic.ends_with("-topic")

@@ -282,6 +282,10 @@ pub const ACTED_ON: &[&str] = &[
     "kavka.self.healing.journal",
     "kavka.stored.configs.ignored",
     "kavka.stored.sasl.settings.enable",
+    "kavka.topic.max.partitions",
+    "kavka.topic.max.retention.ms",
+    "kavka.topic.min.replicas",
+    "kavka.topic.name.pattern",
     "kavka.unenforced.acls.allowed",
     "kavka.unserved.features.allowed",
     "kavka.unserved.metric.reporters.allowed",
@@ -443,12 +447,14 @@ pub const REFUSED: &[RefusedKey] = &[
     refused(
         "create.topic.policy.class.name",
         &[],
-        "topics that the policy forbids would be created",
+        "topics that the policy forbids would be created; use the rules kavka.topic.min.replicas, \
+         kavka.topic.max.partitions, kavka.topic.max.retention.ms and kavka.topic.name.pattern instead",
     ),
     refused(
         "alter.config.policy.class.name",
         &[],
-        "changes that the policy forbids would be made",
+        "changes that the policy forbids would be made; use the rule kavka.topic.max.retention.ms and \
+         kavka.protected.topics instead",
     ),
     // Limits that protect the node and its other clients
     refused(

@@ -37,7 +37,7 @@ const OF_NODE: [&str; 6] = [
     "min.insync.replicas",
 ];
 /// Each key that begins like this is about a safeguard.
-const OWN_STEMS: [&str; 2] = ["kavka.audit", "kavka.protect"];
+const OWN_STEMS: [&str; 3] = ["kavka.audit", "kavka.protect", "kavka.topic"];
 /// The ports of the console and the registry, by their names in a key, and the keys of their addresses.
 const WEB_PORTS: [(&str, &str); 2] = [
     ("console", "kavka.console.listener"),
@@ -269,6 +269,10 @@ mod safeguards_test {
             ("authorizer.class=a.StandardAuthorizer", "every request"),
             ("allow.everyone.if.no.acl.found=false", "every request"),
             ("kavka.protected.topic=hush", "resembles kavka.protected.topics"),
+            (
+                "kavka.topics.min.replicas=hush",
+                "resembles kavka.topic.min.replicas",
+            ),
             ("kafka.protected.topics=hush", "resembles kavka.protected.topics"),
             ("kavka.audit.path=hush", "resembles kavka.audit.file"),
             ("delete.topics.enable=false", "resembles delete.topic.enable"),
