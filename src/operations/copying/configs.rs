@@ -11,6 +11,7 @@ use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
 use kavka_concepts::ConfigResource;
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
 use kavka_config::protected_topics::PROTECTED_TOPICS;
+use kavka_config::topic_rules::rule_named_in;
 use kavka_protocol::ErrorCode;
 
 pub const POLICY: &str = "cleanup.policy";
@@ -74,11 +75,16 @@ pub fn is_compacted(values: &Values) -> bool {
     Retention::of(values).tombstones_ms.is_some()
 }
 
+/// True if other configs may be taken. Nothing stands in for what a rule for topics refuses.
 pub fn is_refusal(error: &ClusterError) -> bool {
     matches!(
         error.code(),
         ErrorCode::InvalidConfig | ErrorCode::PolicyViolation
-    )
+    ) && !is_of_rule(error)
+}
+
+pub(crate) fn is_of_rule(error: &ClusterError) -> bool {
+    error.code() == ErrorCode::PolicyViolation && rule_named_in(&error.to_string()).is_some()
 }
 
 /// Other refusals have the same error code, so only the message tells them apart.
@@ -159,7 +165,7 @@ pub async fn fit(
 impl Destination {
     /// Drops or replaces the values with which `topic` could not be created, and returns a sentence for each.
     pub async fn fit_configs(&self, topic: &str, values: &mut Values) -> CopyResult<Vec<String>> {
-        let attempt = async |values: &Values| self.try_creation(topic, 1, 1, values).await;
+        let attempt = async |values: &Values| self.try_name_and_configs(topic, values).await;
         fit(topic, values, attempt)
             .await
             .map_err(|error| about(topic, &error))

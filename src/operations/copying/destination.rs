@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::configs::{Values, is_marked, is_protection, is_refusal};
+use crate::configs::{Values, is_marked, is_of_rule, is_protection, is_refusal};
 use crate::reading::{Place, about};
 use crate::{At, CopyError, CopyResult, refuse};
 use kavka_cluster_client::admin::configs::ConfigChange;
@@ -160,6 +160,14 @@ impl Destination {
                 .try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
         };
         Box::pin(self.cluster.call(Route::Any, request, read)).await
+    }
+
+    /// Like `try_creation`, with a made-up size. So the rules for topics, which come last, do not count.
+    pub async fn try_name_and_configs(&self, name: &str, configs: &Values) -> ClusterResult<()> {
+        match self.try_creation(name, 1, 1, configs).await {
+            Err(error) if is_of_rule(&error) => Ok(()),
+            tried => tried,
+        }
     }
 
     /// Returns the topics that keep their marks.

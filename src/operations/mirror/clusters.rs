@@ -136,7 +136,11 @@ impl Mirror {
 
     /// The copier begins a forgotten topic anew, if it is still chosen.
     pub(crate) async fn forget_if_deleted(&self, name: &str, entry: &TopicEntry) -> CopyResult {
-        match self.destination.try_creation(name, 1, 1, &BTreeMap::new()).await {
+        match self
+            .destination
+            .try_name_and_configs(name, &BTreeMap::new())
+            .await
+        {
             Err(error) if error.code() == ErrorCode::TopicAlreadyExists => Ok(()),
             Err(error) => Err(error).at_destination(),
             Ok(()) => self.forget(name, entry).await,

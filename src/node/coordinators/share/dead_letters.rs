@@ -263,10 +263,10 @@ impl LetterWriter {
             .with_topics(vec![topic]);
         let timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
         let response = self.service.parts.controller.send(timeout, |_| request).await?;
-        response
-            .topics
-            .iter()
-            .try_for_each(|topic| ApiError::check(topic.error_code))
+        response.topics.iter().try_for_each(|topic| {
+            let message = topic.error_message.as_ref().map(ToString::to_string);
+            ApiError::check(topic.error_code).map_err(|error| ApiError { message, ..error })
+        })
     }
 
     /// Returns the copies, and for how many of the first letters they were looked for.

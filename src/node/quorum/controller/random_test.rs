@@ -9,6 +9,8 @@ use super::nodes::maintenance::MaintenanceRounds;
 use super::settings::configs::AlterOperation;
 use super::state::{ControllerResult, ControllerState};
 use super::test_support::*;
+use kavka_concepts::ConfigResource;
+use kavka_config::topic_rules::{MAX_RETENTION, MIN_REPLICAS};
 use kavka_metadata::image_records::image_to_records;
 use kavka_metadata::partition::{LeaderRecoveryState, PartitionRegistration, directory_id};
 use kavka_metadata::{MetadataDelta, MetadataImage};
@@ -42,6 +44,7 @@ fn run(seed: u64) {
         let (before, base_offset) = (active.state.image().clone(), active.next_offset());
         let records = random_request(&mut active, &mut random).unwrap_or_default();
         check_partitions(&before, active.state.image());
+        check_rules(&before, active.state.image());
         let batch = CommittedBatch {
             base_offset,
             last_offset: active.state.latest_offset(),
@@ -93,7 +96,7 @@ fn random_request(fixture: &mut Fixture, random: &mut Rng) -> Option<Vec<Version
     let mut brokers = vec![1, 2, 3, 4];
     random.shuffle(&mut brokers);
     brokers.truncate(random.usize(1..=4));
-    match random.u8(..45) {
+    match random.u8(..49) {
         0..4 => {
             let previous = epoch.filter(|_| random.bool()).unwrap_or(-1);
             written(fixture.register_with_records(
@@ -147,12 +150,57 @@ fn random_request(fixture: &mut Fixture, random: &mut Rng) -> Option<Vec<Version
             written(fixture.run(|state, _, _| state.assign_replicas_to_dirs(&request)))
         }
         32..37 => random_maintenance(fixture, random),
+        37..41 => random_config(fixture, random, name),
         _ => {
             let partition = image.topics.partition(topic_id?, 0)?;
             let mut isr = partition.replicas.clone();
             isr.retain(|id| *id == partition.leader || brokers.contains(id));
             let request = fixture.isr_request(name, 0, &isr);
             written(fixture.run(|state, _, _| state.alter_partition(&request)))
+        }
+    }
+}
+
+/// Sets or deletes a rule for topics, or a retention.
+fn random_config(fixture: &mut Fixture, random: &mut Rng, topic: &str) -> Option<Vec<VersionedRecord>> {
+    let cluster = ConfigResource::broker_default;
+    let (resource, key, value) = random.choice([
+        (cluster(), MIN_REPLICAS, "3"),
+        (cluster(), MAX_RETENTION, "700000000"),
+        (cluster(), "log.retention.ms", "800000000"),
+        (ConfigResource::topic(topic), "retention.ms", "5"),
+        (ConfigResource::topic(topic), "retention.ms", "900000000"),
+    ])?;
+    let operation = random.choice([AlterOperation::Set, AlterOperation::Set, AlterOperation::Delete])?;
+    fixture
+        .alter(alteration(resource, &[(key, operation, value)]))
+        .ok()
+}
+
+/// No topic comes to break a rule, or moves further from one that it breaks.
+fn check_rules(before: &MetadataImage, image: &MetadataImage) {
+    let cluster = ConfigResource::broker_default();
+    let number = |image: &MetadataImage, resource: &ConfigResource, key: &str| {
+        image.configs.get(resource)?.get(key)?.parse::<usize>().ok()
+    };
+    // Both the end of a move and its cancellation may come to pass.
+    let fewest = |it: &PartitionRegistration| {
+        it.replicas.len() - it.adding_replicas.len().max(it.removing_replicas.len())
+    };
+    for (topic, index, partition) in image.topics.partitions() {
+        let old = before.topics.partition(topic.id, index);
+        if let Some(rule) = number(before, &cluster, MIN_REPLICAS) {
+            let allowed = old.map_or(rule, |old| fewest(old).min(rule));
+            assert!(fewest(partition) >= allowed, "{old:?} became {partition:?}");
+        }
+        let retention = |image| {
+            let own = number(image, &ConfigResource::topic(&topic.name), "retention.ms");
+            own.or(number(image, &cluster, "log.retention.ms"))
+                .unwrap_or(604_800_000)
+        };
+        if let Some(rule) = number(before, &cluster, MAX_RETENTION) {
+            let allowed = old.map_or(rule, |_| retention(before).max(rule));
+            assert!(retention(image) <= allowed, "{topic:?}");
         }
     }
 }

@@ -10,7 +10,13 @@ use kavka_io::clock::MonotonicMs;
 use uuid::Uuid;
 
 use super::runtime::context::ControllerContext;
+#[cfg(test)]
+use super::settings::configs::{
+    AlterOperation, ConfigAlteration, RequestRoute, ResourceAlteration, ResourceChanges,
+};
 use super::state::{ControllerResult, ControllerState, ControllerStateConfig, Inputs};
+#[cfg(test)]
+use kavka_concepts::ConfigResource;
 use kavka_config::KafkaConfig;
 use kavka_metadata::partition::PartitionRegistration;
 use kavka_protocol::messages::alter_partition_reassignments_request::{
@@ -411,22 +417,36 @@ impl Fixture {
 }
 
 #[cfg(test)]
+pub(crate) fn alteration(
+    resource: ConfigResource,
+    changes: &[(&str, AlterOperation, &str)],
+) -> ResourceAlteration {
+    let changes = changes.iter().map(|(name, operation, value)| ConfigAlteration {
+        tagged_fields: Default::default(),
+        name: name.to_string(),
+        operation: *operation,
+        value: Some(value.to_string()),
+    });
+    let changes = ResourceChanges::Incremental(changes.collect());
+    ResourceAlteration { resource, changes }
+}
+
+#[cfg(test)]
 impl Fixture {
     pub(crate) fn change_maintenance(
         &mut self,
-        operation: crate::settings::configs::AlterOperation,
+        operation: AlterOperation,
         ids: &str,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
-        use crate::settings::configs::{ConfigAlteration, RequestRoute, ResourceAlteration, ResourceChanges};
-        let alterations = [ResourceAlteration {
-            resource: kavka_concepts::ConfigResource::broker_default(),
-            changes: ResourceChanges::Incremental(vec![ConfigAlteration {
-                tagged_fields: Default::default(),
-                name: kavka_concepts::maintenance::MAINTENANCE_BROKERS.to_owned(),
-                operation,
-                value: Some(ids.to_owned()),
-            }]),
-        }];
+        let key = kavka_concepts::maintenance::MAINTENANCE_BROKERS;
+        self.alter(alteration(
+            ConfigResource::broker_default(),
+            &[(key, operation, ids)],
+        ))
+    }
+
+    pub(crate) fn alter(&mut self, alteration: ResourceAlteration) -> Result<Vec<VersionedRecord>, ApiError> {
+        let alterations = [alteration];
         let (records, mut answers) =
             self.run(|state, _, _| state.alter_configs(RequestRoute::Direct, &alterations, false))?;
         answers.remove(0).map(|()| records)

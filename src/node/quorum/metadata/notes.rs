@@ -18,9 +18,12 @@ use kavka_protocol::records::metadata::ConfigRecord;
 
 pub const REPLICATION_FACTOR: &str = "default.replication.factor";
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
-pub(crate) const RETENTION_MS: &str = "log.retention.ms";
+pub const RETENTION_MS: &str = "log.retention.ms";
 pub(crate) const RETENTION_BYTES: &str = "log.retention.bytes";
-pub(crate) const CLEANUP_POLICY: &str = "log.cleanup.policy";
+pub const CLEANUP_POLICY: &str = "log.cleanup.policy";
+pub const REGISTRY_TOPIC: &str = "kavka.schema.registry.topic";
+/// A summary leaves out the retention of a file that sets none.
+pub const DEFAULT_RETENTION_MS: i64 = 7 * 24 * 3_600_000;
 
 /// The broker's id follows.
 const SUMMARY_PREFIX: &str = "kavka.summary.of.broker.";
@@ -66,6 +69,7 @@ pub fn summarize(file: &KafkaConfig) -> String {
         (RETENTION_MS, log.retention_ms.to_string()),
         (RETENTION_BYTES, log.retention_bytes.to_string()),
         (CLEANUP_POLICY, log.cleanup_policy.join(",")),
+        (REGISTRY_TOPIC, file.get(REGISTRY_TOPIC).unwrap_or_default()),
     ];
     let set = values.iter().filter(|(key, _)| match *key {
         RETENTION_MS => sets_retention_time(file),

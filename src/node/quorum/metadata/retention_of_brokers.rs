@@ -4,11 +4,9 @@
 //! from all replicas of the partitions that it leads.
 
 use crate::MetadataImage;
-use crate::notes::{self, CLEANUP_POLICY, RETENTION_BYTES, RETENTION_MS};
+use crate::notes::{self, CLEANUP_POLICY, DEFAULT_RETENTION_MS, RETENTION_BYTES, RETENTION_MS};
 use kavka_concepts::ConfigResource;
 use kavka_config::KafkaConfig;
-
-const DEFAULT_RETENTION_MS: i64 = 7 * 24 * 3_600_000;
 
 /// A negative retention has no limit.
 fn kept_by(limit: i64) -> i64 {

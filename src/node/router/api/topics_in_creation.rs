@@ -22,7 +22,8 @@ const CREATED_AGE_MS_MAX: i64 = 86_400_000;
 pub struct AutoTopicCreation {
     /// The topics whose creation the controller has not answered yet.
     pub(super) in_flight: Mutex<HashSet<String>>,
-    /// For each topic of a streams group that could not be created: why, and when that is forgotten.
+    /// For each topic of a streams group that could not be created, and each other that a rule has refused:
+    /// why, and when that is forgotten.
     pub(super) failures: Mutex<HashMap<String, (String, MonotonicMs)>>,
     /// The topics of the coordinators whose latest creation has failed.
     pub(super) internal_failures: Mutex<BTreeMap<String, FailedCreation>>,

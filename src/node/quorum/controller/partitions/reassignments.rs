@@ -6,9 +6,11 @@
 use super::elect_leaders::name_in_message;
 use super::elections::{BrokerChange, PartitionRef, PendingChanges};
 use super::partition_change::Election;
+use crate::settings::topic_rules::RuleCheck;
 use crate::state::{ControllerResult, ControllerState, MAX_RECORDS_PER_BATCH, batch_too_large};
 use crate::topic_admin::topics::text;
 use kavka_concepts::move_condition::{self, replicas_are, revision_is};
+use kavka_config::topic_rules::Measure;
 use kavka_metadata::TopicImage;
 use kavka_metadata::notes;
 use kavka_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
@@ -40,6 +42,7 @@ impl ControllerState {
         let mut records = Vec::new();
         // A request may name a partition twice, so each change must see those before it.
         let mut changed = PendingChanges::default();
+        let rules = RuleCheck::new(self.static_config(), self.image());
         let mut topics = Vec::new();
         for topic in &request.topics {
             let name = topic.name.as_str();
@@ -50,6 +53,7 @@ impl ControllerState {
                         name,
                         requested,
                         may_change_factor,
+                        &rules,
                         &mut changed,
                         &mut records,
                     ),
@@ -73,6 +77,7 @@ impl ControllerState {
         name: &str,
         requested: &ReassignablePartition,
         may_change_factor: bool,
+        rules: &RuleCheck<'_>,
         changed: &mut PendingChanges,
         records: &mut Vec<VersionedRecord>,
     ) -> Result<(), ApiError> {
@@ -89,7 +94,7 @@ impl ControllerState {
             return Err(out_of_date());
         }
         let built = match &requested.replicas {
-            Some(target) => self.reassign((topic, index, partition), target, may_change_factor)?,
+            Some(target) => self.reassign((topic, index, partition), target, may_change_factor, rules)?,
             None => self.cancel_reassignment((topic, index, partition))?,
         };
         if let Some((record, version)) = built {
@@ -107,6 +112,7 @@ impl ControllerState {
         (topic, index, partition): PartitionRef<'_>,
         target: &[BrokerId],
         may_change_factor: bool,
+        rules: &RuleCheck<'_>,
     ) -> Reassigned {
         let target: Vec<i32> = target.iter().map(|id| id.0).collect();
         self.check_manual_assignment(&target, None)?;
@@ -119,6 +125,13 @@ impl ControllerState {
             );
             return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, message));
         }
+        // A move may also be undone by one that returns to the old number of replicas.
+        let fewest = factor.min(without(&partition.replicas, &partition.adding_replicas).len());
+        rules.check_change(
+            &topic.name,
+            Measure::Replicas(fewest),
+            Measure::Replicas(target.len()),
+        )?;
         let mut removing = without(&partition.replicas, &target);
         let mut adding = without(&target, &partition.replicas);
         if adding.is_empty() {

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use bytes::Bytes;
 
 use super::protection::ProtectionCheck;
+use super::topic_rules::RuleCheck;
 use crate::state::{ControllerResult, ControllerState, check_batch_size};
 use kavka_concepts::activity::changes::is_config_of_moves;
 use kavka_concepts::maintenance::MAINTENANCE_BROKERS;
@@ -18,6 +19,7 @@ use kavka_concepts::{ConfigResource, ConfigResourceType, topic_name};
 use kavka_config::client_metrics_config::{ClientMetricsError, validate_client_metrics_config};
 use kavka_config::group_config::validate_group_config;
 use kavka_config::protected_topics::{self, PROTECTED_TOPICS};
+use kavka_config::topic_rules::{RULE_PREFIX, check_rule};
 use kavka_config::value::split_at_commas;
 use kavka_config::{ConfigDefinition, ConfigError, ConfigType};
 use kavka_config::{ConfigKey, validate_topic_config};
@@ -110,9 +112,13 @@ impl ControllerState {
         let mut answers = Vec::with_capacity(alterations.len());
         let is_forwarded = route == RequestRoute::Forwarded;
         let mut protection = ProtectionCheck::new(self.static_config(), self.image(), is_forwarded);
+        let mut rules = RuleCheck::new(self.static_config(), self.image());
         for alteration in alterations {
-            let changes = self.alter_resource(route, alteration);
-            match changes.and_then(|changes| protection.admit(alteration).map(|()| changes)) {
+            let changes = self.alter_resource(route, alteration).and_then(|changes| {
+                rules.admit(alteration, || protection.admit(alteration))?;
+                Ok(changes)
+            });
+            match changes {
                 Ok(changes) => {
                     for change in changes {
                         if change.name == MIN_INSYNC_REPLICAS
@@ -300,7 +306,7 @@ impl ControllerState {
             }
             ConfigResourceType::Broker => {
                 self.check_node(name)?;
-                check_new_protection(name, existing, altered)
+                check_new_safeguards(name, existing, altered)
             }
             ConfigResourceType::ClientMetrics => {
                 validate_client_metrics_config(name, altered).map_err(|error| match error {
@@ -390,19 +396,26 @@ fn refuse_new_cordons(existing: &BTreeMap<String, String>, change: &Change) -> R
 }
 
 /// A value that Apache Kafka has stored unchecked must not block other changes.
-fn check_new_protection(
+fn check_new_safeguards(
     node: &str,
     existing: &BTreeMap<String, String>,
     altered: &BTreeMap<String, String>,
 ) -> Result<(), ApiError> {
-    let asked = altered.get(PROTECTED_TOPICS);
-    if asked.is_none() || asked == existing.get(PROTECTED_TOPICS) {
-        return Ok(());
+    for (key, text) in altered
+        .iter()
+        .filter(|(key, text)| existing.get(*key) != Some(text))
+    {
+        let checked = match key.as_str() {
+            PROTECTED_TOPICS => protected_topics::check_entries(altered),
+            _ if key.starts_with(RULE_PREFIX) => check_rule(key, text),
+            _ => continue,
+        };
+        if !node.is_empty() {
+            return Err(only_for_cluster(key));
+        }
+        checked.map_err(|error| invalid_config(error.to_string()))?;
     }
-    if !node.is_empty() {
-        return Err(only_for_cluster(PROTECTED_TOPICS));
-    }
-    protected_topics::check_entries(altered).map_err(|error| invalid_config(error.to_string()))
+    Ok(())
 }
 
 fn changes_of(

@@ -163,7 +163,7 @@ impl<'a> ProtectionCheck<'a> {
     }
 }
 
-fn is_marked(configs: &Configs) -> bool {
+pub(super) fn is_marked(configs: &Configs) -> bool {
     configs
         .get(MARK_KEY)
         .is_some_and(|it| it.trim().parse() == Ok(MARK))

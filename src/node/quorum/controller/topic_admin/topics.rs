@@ -10,12 +10,14 @@ use uuid::Uuid;
 use super::tier_metadata;
 use crate::runtime::context::ControllerContext;
 use crate::settings::protection::protected_topics;
+use crate::settings::topic_rules::RuleCheck;
 use crate::state::{ControllerResult, ControllerState, Inputs, check_batch_size};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::placement::{self, UsableBroker};
 use kavka_concepts::{ConfigResourceType, ControllerRandom, topic_name};
 use kavka_config::KafkaConfig;
 use kavka_config::describe::{self, DescribedConfig};
+use kavka_config::topic_rules::Measure;
 use kavka_config::validate_topic_config;
 use kavka_metadata::TopicImage;
 use kavka_metadata::notes::{MIN_INSYNC_REPLICAS, REPLICATION_FACTOR};
@@ -80,8 +82,10 @@ impl ControllerState {
 
         let (mut records, mut minimums) = (Vec::new(), Vec::new());
         let mut response = CreateTopicsResponse::default();
+        let rules = RuleCheck::new(self.static_config(), self.image());
         for topic in creatable {
-            let result = match self.create_topic(inputs, context, topic, &mut records, &mut minimums) {
+            let result = match self.create_topic(inputs, context, &rules, topic, &mut records, &mut minimums)
+            {
                 Ok(result) => result,
                 Err(error) => topic_error(topic.name.clone(), &error),
             };
@@ -133,6 +137,7 @@ impl ControllerState {
         &self,
         inputs: &mut Inputs<'_>,
         context: &ControllerContext,
+        rules: &RuleCheck<'_>,
         topic: &CreatableTopic,
         records: &mut Vec<VersionedRecord>,
         minimums: &mut Vec<VersionedRecord>,
@@ -148,6 +153,7 @@ impl ControllerState {
         } else {
             self.assigned_partitions(topic)?
         };
+        rules.check_creation(topic.name.as_str(), &partitions, &configs)?;
         let topic_id = new_topic_id(inputs.random);
         let (default_minimum, minimum_record) = match minimum {
             None => self.default_minimum(topic.name.as_str(), topic_id, &partitions),
@@ -576,9 +582,10 @@ impl ControllerState {
             let error = invalid_request("Duplicate topic name.");
             results.push(growth_result(TopicName(text(name)), Some(&error)));
         }
+        let rules = RuleCheck::new(self.static_config(), self.image());
         for topic in topics {
             let error = self
-                .add_partitions(inputs.random, context, topic, &mut records)
+                .add_partitions(inputs.random, context, &rules, topic, &mut records)
                 .err();
             results.push(growth_result(topic.name.clone(), error.as_ref()));
         }
@@ -613,6 +620,7 @@ impl ControllerState {
         &self,
         random: &mut dyn ControllerRandom,
         context: &ControllerContext,
+        rules: &RuleCheck<'_>,
         request: &CreatePartitionsTopic,
         records: &mut Vec<VersionedRecord>,
     ) -> Result<(), ApiError> {
@@ -622,6 +630,8 @@ impl ControllerState {
         self.check_topic_may_grow(&topic.name)?;
         let existing = topic.partitions.len();
         let additional = checked_additional_count(topic, request)?;
+        let [before, after] = [existing, existing + additional].map(Measure::Partitions);
+        rules.check_change(&topic.name, before, after)?;
         context.charge_partitions(additional)?;
         let Some(first) = topic.partitions.values().next() else {
             return Err(ErrorCode::UnknownServerError.into());

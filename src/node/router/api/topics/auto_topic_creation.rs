@@ -14,6 +14,7 @@ use crate::{Broker, RequestContext};
 use kavka_client::MISSING_PERMISSION_ADVICE;
 use kavka_concepts::failed_creation::FailedCreation;
 use kavka_config::KafkaConfig;
+use kavka_config::topic_rules::{NAME_PATTERN, rule_named_in};
 use kavka_protocol::internal_topics::{
     GROUP_METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
     is_internal,
@@ -29,10 +30,13 @@ const CREATE_TOPICS_VERSION: i16 = 7;
 const TOPICS_IN_FLIGHT_MAX: usize = 10_000;
 /// Clients ask several times a second, so a failure is logged at most once in this time.
 const WARNING_INTERVAL_MS: i64 = 10_000;
+/// For this long, clients are told of a rule's refusal, and the controller is not asked again.
+const REFUSAL_MEMORY_MS: i64 = 5000;
 
 #[derive(Clone, Copy)]
 enum CreatedFor {
-    /// A topic that could not be created is tried again as soon as a client asks for it.
+    /// A topic that could not be created is tried again as soon as a client asks for it, unless a rule has
+    /// refused it.
     AnyClient,
     /// A topic that could not be created is tried again only after this pause.
     StreamsGroup { failure_pause_ms: i64 },
@@ -57,6 +61,21 @@ pub fn create(context: &RequestContext, names: Vec<String>) {
             Ok(response)
         }
     });
+}
+
+/// The error for a Metadata response, if a rule for topics has just refused this one.
+///
+/// Clients give up at once only on an invalid name. That is right for a name which no topic can have, but
+/// after any other refusal a consumer must go on waiting, because somebody may create the topic properly.
+pub(super) fn refusal_by_rule(broker: &Broker, name: &str) -> Option<ErrorCode> {
+    let failures = broker.auto_topic_creation.failures.lock();
+    let (reason, _) = failures
+        .get(name)
+        .filter(|(_, until_ms)| broker.clock.monotonic_ms() < *until_ms)?;
+    Some(match rule_named_in(reason)? {
+        NAME_PATTERN => ErrorCode::InvalidTopicException,
+        _ => ErrorCode::PolicyViolation,
+    })
 }
 
 /// Like [`create`], for the internal topics of a streams group, which come with their own settings. A topic
@@ -168,6 +187,10 @@ fn finish(broker: &Broker, names: &[String], failures: &[(String, ApiError)], cr
     let (creation, now_ms) = (&broker.auto_topic_creation, broker.clock.monotonic_ms());
     if let CreatedFor::StreamsGroup { failure_pause_ms } = created_for {
         creation.remember(failures, now_ms, failure_pause_ms);
+    } else {
+        let mut refused = failures.to_vec();
+        refused.retain(|(_, error)| rule_named_in(error.message_or_default()).is_some());
+        creation.remember(&refused, now_ms, REFUSAL_MEMORY_MS);
     }
     for name in names {
         if is_internal(name) {
@@ -192,6 +215,10 @@ fn finish(broker: &Broker, names: &[String], failures: &[(String, ApiError)], cr
 }
 
 fn warn_of_failure(topic: &str, error: &ApiError, is_of_streams_group: bool) {
+    if error.code == ErrorCode::PolicyViolation {
+        warn!("Topic {topic} cannot be created on first use. {error}");
+        return;
+    }
     let advice = match error.code {
         // The topics of a streams group bring their own settings, so the advice is not for them.
         ErrorCode::InvalidReplicationFactor if !is_of_streams_group => {

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 
 use uuid::Uuid;
 
+use super::auto_topic_creation;
 use super::cluster_view::{BrokerNode, ClusterView, broker_ids};
 use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_collections::stable_sort::CollectByInsert;
@@ -56,7 +57,7 @@ pub async fn handle(
         }
     };
     if creates_topics {
-        super::auto_topic_creation::create(context, missing);
+        create_or_refuse(context, missing, &mut topics);
     }
     if context.api_version >= 8 && request.include_topic_authorized_operations {
         for topic in &mut topics {
@@ -81,6 +82,26 @@ pub async fn handle(
         response.cluster_authorized_operations = context.authorized_cluster_operations();
     }
     Ok(Reply::Value(response))
+}
+
+/// Starts to create the `missing` topics. One that a rule has just refused gets that error instead.
+fn create_or_refuse(
+    context: &RequestContext,
+    mut missing: Vec<String>,
+    topics: &mut [MetadataResponseTopic],
+) {
+    let mut refused = BTreeSet::new();
+    for topic in topics {
+        if topic.error_code == ErrorCode::UnknownTopicOrPartition.code()
+            && let Some(name) = &topic.name
+            && let Some(error) = auto_topic_creation::refusal_by_rule(&context.broker, name)
+        {
+            topic.error_code = error.code();
+            refused.insert(name.to_string());
+        }
+    }
+    missing.retain(|name| !refused.contains(name));
+    auto_topic_creation::create(context, missing);
 }
 
 /// Removes the topics that have a denial from `wanted`, and returns the denials for the response.
