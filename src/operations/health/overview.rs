@@ -50,6 +50,7 @@ pub struct Answers {
     pub(crate) bootstrap: Vec<(Address, ClusterResult<Registrations>)>,
     pub(crate) backlogs: Backlogs,
     pub(crate) has_ignored_protection: bool,
+    pub(crate) has_ignored_rules: bool,
     pub(crate) has_ignored_healing: bool,
     pub(crate) mirrors: Mirrors,
     pub(crate) use_of_new_topics: Option<Usage>,
@@ -144,6 +145,8 @@ pub struct Overview {
     pub backlogs: Backlogs,
     /// True if the cluster's configs name protected topics, but no broker knows that key.
     pub(crate) has_ignored_protection: bool,
+    /// The same for the rules for topics.
+    pub(crate) has_ignored_rules: bool,
     /// True if the configs ask for self-healing, but no broker can do it.
     pub(crate) has_ignored_healing: bool,
     pub in_maintenance: BTreeSet<i32>,
@@ -237,6 +240,7 @@ impl Overview {
             bootstrap: answers.bootstrap,
             backlogs: answers.backlogs,
             has_ignored_protection: answers.has_ignored_protection,
+            has_ignored_rules: answers.has_ignored_rules,
             has_ignored_healing: answers.has_ignored_healing,
             ..Self::default()
         };

@@ -17,6 +17,7 @@ use kavka_concepts::ConfigResource;
 use kavka_concepts::node_report::NodeReport;
 use kavka_concepts::self_healing::SELF_HEALING;
 use kavka_config::protected_topics::PROTECTED_TOPICS;
+use kavka_config::topic_rules::RULE_PREFIX;
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_protocol::ErrorCode;
 
@@ -73,7 +74,9 @@ pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
     let for_mirrors = metadata.as_ref().ok().filter(|_| depth.mirrors);
     Ok(Answers {
         mirrors: mirrors::ask(cluster, for_mirrors, now_ms(&brokers)).await,
-        has_ignored_protection: has_ignored_protection(cluster, &brokers).await,
+        has_ignored_protection: has_ignored(cluster, &brokers, PROTECTED_TOPICS, |it| !it.version.is_empty())
+            .await,
+        has_ignored_rules: has_ignored(cluster, &brokers, RULE_PREFIX, |it| it.topic_rules.is_some()).await,
         has_ignored_healing: has_ignored_healing(cluster, &brokers).await,
         use_of_new_topics: use_of_new_topics(cluster, &brokers, &registrations).await,
         backlogs,
@@ -101,18 +104,20 @@ fn now_ms(brokers: &BTreeMap<i32, BrokerAnswers>) -> i64 {
     median.map_or_else(|| SystemClock::new().now_ms(), |median| *median)
 }
 
-/// True if the cluster's configs name protected topics, although no broker knows that key. Such a broker
+/// True if the cluster's configs have a key with this prefix, although no broker knows it. Such a broker
 /// shows the key, but not its value.
-async fn has_ignored_protection(cluster: &Cluster, brokers: &BTreeMap<i32, BrokerAnswers>) -> bool {
+async fn has_ignored(
+    cluster: &Cluster,
+    brokers: &BTreeMap<i32, BrokerAnswers>,
+    prefix: &str,
+    knows: fn(&NodeReport) -> bool,
+) -> bool {
     let mut reports = brokers.values().flat_map(|it| it.report.iter().flatten());
-    if reports.any(|it| !it.version.is_empty()) || brokers.values().all(|it| it.log_dirs.is_err()) {
+    if reports.any(knows) || brokers.values().all(|it| it.log_dirs.is_err()) {
         return false;
     }
     let stored = cluster.configs_of(&ConfigResource::broker_default()).await;
-    stored
-        .iter()
-        .flatten()
-        .any(|it| it.name.as_str() == PROTECTED_TOPICS)
+    stored.iter().flatten().any(|it| it.name.starts_with(prefix))
 }
 
 /// True if self-healing is asked for, although each broker has answered and none can do it. A broker that

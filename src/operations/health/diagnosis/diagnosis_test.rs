@@ -576,6 +576,28 @@ fn nodes_that_cannot_protect_are_named_only_if_something_is_protected() {
     );
 }
 
+#[test]
+fn voters_that_lack_a_rule_for_topics_are_named() {
+    let mut brokers = [(); 5].map(|()| broker(Vec::new()));
+    let rules = [("kavka.topic.min.replicas".to_owned(), "3".to_owned())];
+    // The second lacks the rule in its file, the third and the last are too old, and the last has no vote.
+    for (id, broker) in (1..).zip(&mut brokers) {
+        let report = broker.report.as_mut().unwrap();
+        report.node_id = id;
+        report.topic_rules = [1, 4].contains(&id).then(|| rules.clone().into());
+        report.topic_rules = report.topic_rules.take().or((id == 2).then(Default::default));
+    }
+    let mut overview = cluster_of(brokers);
+    let voter = |id| crate::overview::Voter {
+        id,
+        ..Default::default()
+    };
+    overview.voters = Some(Vec::from_iter((1..=4).map(voter)));
+    let findings = diagnosis_of(&overview);
+    let finding = findings.iter().find(|it| it.kind == Kind::RulesNotEnforced);
+    assert!(finding.unwrap().title.ends_with("by nodes 2 and 3."));
+}
+
 fn position_with(lag: i64) -> Position {
     Position::new(&TopicPartition::new("orders", 0), 0, &(0..lag))
 }

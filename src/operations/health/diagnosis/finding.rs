@@ -116,6 +116,8 @@ pub(super) enum Kind {
     InternalTopicUnderprotected,
     OneReplica,
     ProtectionNotEnforced,
+    RulesNotEnforced,
+    TopicBreaksRule,
     MinIsrAboveReplicas,
     TopicNeverRead,
     TopicNeverWritten,

@@ -5,7 +5,7 @@
 //! finding        what a finding consists of, and the order of its kinds
 //! wording        names and lists in sentences
 //! nodes, routes, clocks, disks, damage, store, security, partitions, topics, internal_topics, transactions,
-//! groups/, protection, mirrors, backups, healing, moves, lopsided
+//! groups/, protection, topic_rules, mirrors, backups, healing, moves, lopsided
 //!                one subject each
 //! clients        applications that leak, or have mistyped a topic
 //! refusals, complaints
@@ -36,6 +36,7 @@ mod refusals;
 mod routes;
 mod security;
 mod store;
+mod topic_rules;
 mod topics;
 mod transactions;
 mod wording;
@@ -71,7 +72,7 @@ pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
         overview,
         circumstances,
     };
-    let subjects: [fn(&Case<'_>) -> Vec<Finding>; 20] = [
+    let subjects: [fn(&Case<'_>) -> Vec<Finding>; 21] = [
         nodes::findings,
         routes::findings,
         clocks::findings,
@@ -85,6 +86,7 @@ pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
         transactions::findings,
         groups::findings,
         protection::findings,
+        topic_rules::findings,
         mirrors::findings,
         backups::findings,
         healing::findings,

@@ -4,6 +4,7 @@
 //! This must work best when the node is worst off. So it touches no disk, needs neither the quorum nor remote
 //! storage, and waits only briefly for the coordinators and the controller.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::support::is_security_class;
 use kavka_config::value::split_list;
 use kavka_controller::settings::protection::protected_topics;
+use kavka_controller::settings::topic_rules::RuleCheck;
 use kavka_log::label_of;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::internal_topics::{TRANSACTION_STATE_TOPIC, is_internal};
@@ -116,20 +118,42 @@ pub(crate) async fn controller_report(context: &RequestContext) -> NodeReport {
     let elected_ms = broker.raft.elected_ms();
     report.elected_ms_ago = elected_ms.map(|elected_ms| broker.clock.monotonic_ms() - elected_ms);
     report.standbys = Box::pin(standbys::reports(broker)).await;
-    for standby in &mut report.standbys {
-        standby.protected_topics.take_if(|_| !report.is_complete);
+    match report.is_complete {
+        true => report.broken_rules = broken_rules(context),
+        false => report.standbys.iter_mut().for_each(hide_configs),
     }
     report
 }
 
-/// A report that says only what the node runs and protects.
+fn broken_rules(context: &RequestContext) -> BTreeMap<String, Vec<String>> {
+    let (image, mut broken) = (context.broker.metadata.image(), BTreeMap::<_, Vec<_>>::new());
+    for (key, topic) in RuleCheck::new(&context.broker.config, &image).broken() {
+        if broken
+            .get(key)
+            .is_none_or(|topics| topics.len() < TROUBLES_OF_A_KIND_MAX)
+            && context.is_authorized_quietly(AclOperation::Describe, ResourceType::Topic, topic)
+        {
+            broken.entry(key.to_owned()).or_default().push(topic.to_owned());
+        }
+    }
+    broken
+}
+
+fn hide_configs(report: &mut NodeReport) {
+    report.protected_topics = None;
+    report.topic_rules.iter_mut().for_each(BTreeMap::clear);
+}
+
+/// A report that says only what the node runs, protects and enforces.
 pub(super) fn introduction(broker: &Broker) -> NodeReport {
-    let protected = protected_topics(&broker.config, &broker.metadata.image());
+    let image = broker.metadata.image();
+    let protected = protected_topics(&broker.config, &image);
     NodeReport {
         node_id: broker.node_id,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         knows_maintenance: true,
         protected_topics: Some(protected.entries().cloned().collect()),
+        topic_rules: Some(RuleCheck::new(&broker.config, &image).rules.settings().clone()),
         ..NodeReport::default()
     }
 }
@@ -151,7 +175,7 @@ fn report(context: &RequestContext, list: TroubleList) -> NodeReport {
     // Refusals name users and their addresses, and log lines quote configs.
     report.is_complete = context.has_cluster_permission(AclOperation::DescribeConfigs);
     if !report.is_complete {
-        report.protected_topics = None;
+        hide_configs(&mut report);
         let troubles = &mut report.troubles;
         troubles.retain(|it| {
             !matches!(
