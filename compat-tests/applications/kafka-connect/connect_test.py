@@ -1,6 +1,7 @@
 """Two distributed Connect workers against one node: internal topics, a file source, a file sink, the REST interface, a worker that goes
 and comes back, offsets read and altered."""
 import json
+import os
 import pathlib
 import shutil
 import subprocess
@@ -11,10 +12,18 @@ import urllib.error
 import urllib.request
 
 import servers
+import wire
 from results import BOOTSTRAP, BROKERS, check, expect, finish, unique
 
 CLIENT = "kafka connect 4.4"
 PATIENCE_SECONDS = 60
+RULES = {
+    "kavka.topic.min.replicas": BROKERS,
+    "kavka.topic.max.partitions": 30,
+    "kavka.topic.max.retention.ms": 30 * 86_400_000,
+    "kavka.topic.name.pattern": "connect-.+",
+}
+SET, DELETE = 0, 1
 
 WORKER_PROPERTIES = """\
 bootstrap.servers={bootstrap}
@@ -197,9 +206,19 @@ def with_connectors(directory, libs):
     return together
 
 
+def change_rules(operation):
+    """Connect must run under sensible rules for topics. A server that the suite has not started is left alone."""
+    if os.environ.get("COMPAT_AGAINST") == "kavka":
+        configs = [{"name": key, "configOperation": operation, "value": str(value)} for key, value in RULES.items()]
+        resources = [{"resourceType": 4, "resourceName": "", "configs": configs}]
+        answer = wire.Connection(BOOTSTRAP.split(",")[0]).ask("IncrementalAlterConfigs", 1, resources=resources)
+        expect(answer["responses"][0]["errorCode"], 0, "the error of the rules")
+
+
 def main():
     directory = pathlib.Path(tempfile.mkdtemp(prefix="kavka-compat-connect-"))
     libs = servers.maven_libs(f"connect-{servers.APACHE_VERSION}", "applications/kafka-connect")
+    change_rules(SET)
     run = Run(directory, with_connectors(directory, libs))
     try:
         check(CLIENT, "workers-start", run.workers_start)
@@ -213,6 +232,7 @@ def main():
             for line in log.read_text(errors="replace").splitlines()[-25:]:
                 print(f"{log.name}: {line[:300]}")
         shutil.rmtree(directory, ignore_errors=True)
+        change_rules(DELETE)
     finish()
 
 

@@ -38,6 +38,11 @@ PROPERTIES = {
     "group.streams.min.session.timeout.ms": 4000,
     "group.streams.session.timeout.ms": 4000,
     "group.streams.topology.description.plugin.class": "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin",
+    # Streams must run under sensible rules for topics. Apache Kafka ignores them.
+    "kavka.topic.min.replicas": BROKERS,
+    "kavka.topic.max.partitions": 30,
+    "kavka.topic.max.retention.ms": 30 * 86_400_000,
+    "kavka.topic.name.pattern": f"{INPUT}|{OUTPUT}|{APPLICATION}-.+",
 }
 
 

@@ -8,3 +8,4 @@ mod protected_topics;
 mod safeguards;
 pub mod sasl;
 pub mod tls;
+mod topic_rules;

@@ -17,20 +17,20 @@ const KEY: &str = "kavka.protected.topics";
 const DEFAULTS: &str = "configs --alter --entity-type brokers --entity-default";
 
 #[track_caller]
-fn allowed(node: &Node, line: &str) -> String {
+pub(super) fn allowed(node: &Node, line: &str) -> String {
     let printed = tool::run(node.address(), line);
     assert_eq!(printed.code, 0, "{line}: {}{}", printed.stdout, printed.stderr);
     printed.stdout
 }
 
 #[track_caller]
-fn refused(node: &Node, line: &str, words: &str) {
+pub(super) fn refused(node: &Node, line: &str, words: &str) {
     let printed = tool::run(node.address(), line);
     let text = printed.stdout + &printed.stderr;
     assert!(printed.code != 0 && text.contains(words), "{line}: {text}");
 }
 
-fn create_with_record(node: &Node, name: &str, configs: &[(&str, &str)]) {
+pub(super) fn create_with_record(node: &Node, name: &str, configs: &[(&str, &str)]) {
     let mut client = Client::connect(node.address());
     topic::create(&mut client, name, 1, configs);
     topic::produce(&mut client, name, 0, topic::batch(None, &["x".to_owned()])).unwrap();
