@@ -53,6 +53,7 @@ static TOOLS_BY_FOLDER: &[&[Tool]] = &[
     records::TOOLS,
     schemas::TOOLS,
     security::TOOLS,
+    kavka_apply::TOOLS,
     kavka_balance::TOOLS,
     kavka_mirror::TOOLS,
     kavka_backup::TOOLS,

@@ -33,7 +33,7 @@ const SUBJECTS: [(&str, &str); 8] = [
     ("Schemas", "schemas schema-registry"),
     (
         "Settings and security",
-        "configs client-metrics acls delegation-tokens",
+        "configs client-metrics acls delegation-tokens export apply",
     ),
     (
         "The cluster",

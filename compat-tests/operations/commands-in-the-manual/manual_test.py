@@ -1,4 +1,4 @@
-"""Types the commands of the README and of docs/guides/cluster.md, as a user without Java would.
+"""Types the commands of the README, of docs/guides/cluster.md and of teams.md, as a user without Java would.
 
 Only folders are changed, and the hosts on which the nodes of different machines listen. The commands of
 cargo are left out, and so are those of Docker, which docker/test runs.
@@ -155,6 +155,23 @@ def several_machines(terminal: Terminal) -> None:
     results.expect(terminal.type(read, hosts[1]), "kept\n")
 
 
+def teams(terminal: Terminal) -> None:
+    home, node = terminal.home, terminal.home / "prod" / "node-1"
+    terminal.type("kavka init --hosts localhost prod\nprod/node-1/format", home)
+    terminal.type("kavka server.properties", node)
+    (home / ".config" / "kavka").mkdir(parents=True)
+    shutil.copy(home / "prod/admin/profile.properties", home / ".config/kavka/prod.properties")
+    terminal.environment["KAVKA_PROFILE"] = "prod"
+    terminal.type("kavka topics --list --command-property default.api.timeout.ms=60000", home)
+    for text in blocks("docs/guides/teams.md", "yaml"):
+        (home / text.split()[1]).write_text(text)
+    apply, use, drift, own = blocks("docs/guides/teams.md")
+    terminal.type(apply, home)
+    results.expect(terminal.type(use, home), "hello\n")
+    assert "- topic shop-test\nThe cluster has drifted" in terminal.type(drift, home)
+    results.expect(terminal.type(own, home), "No drift in topics.\n")
+
+
 def main() -> None:
     assert os.getpid() == 1, "`run` must give this test its namespaces"
     with tempfile.TemporaryDirectory() as directory:
@@ -162,7 +179,7 @@ def main() -> None:
         hosts.write_text("127.0.0.1 localhost\n" + "".join(f"127.0.1.{n} host{n}\n" for n in (1, 2, 3, 4)))
         subprocess.run(["mount", "--bind", hosts, "/etc/hosts"], check=True)
         subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-        for test in (quick_start, one_machine, several_machines):
+        for test in (quick_start, one_machine, several_machines, teams):
             terminal = Terminal(Path(tempfile.mkdtemp(dir=directory)))
             results.check("the manual", test.__name__.replace("_", " "), functools.partial(test, terminal))
             terminal.stop()

@@ -1,5 +1,6 @@
 //! The commands that operate a cluster.
 
+mod apply;
 mod balance;
 mod clients_changes_and_lag;
 mod delays;

@@ -1,0 +1,236 @@
+//! Plans the changes of ACLs, users and quotas, so that they neither shut out the acting user or the nodes
+//! nor open a resource to all.
+
+use std::collections::BTreeSet;
+
+use super::{Change, Planner, Stage, edits};
+use crate::description::{EVERYTHING, Section, acl_name, is_on, quota_name};
+use crate::files::writer::quoted;
+use kavka_config::protected_topics::covers;
+use kavka_copying::acls::resource_of;
+use kavka_copying::acls::rules::{allows, denies, is_wide};
+use kavka_copying::configs::Values;
+use kavka_copying::sentences::some_of;
+use kavka_security::acl::{AccessControlEntry, AclOperation, ResourceType, codes};
+use kavka_security::sasl::scram::ScramMechanism;
+
+impl Planner<'_> {
+    pub(super) fn access(&mut self) {
+        let is_of_node =
+            |acl: &&AccessControlEntry| allows(acl) && acl.operation == AclOperation::ClusterAction as i8;
+        let found = self.found;
+        let nodes = BTreeSet::from_iter(
+            found
+                .state
+                .acls
+                .iter()
+                .filter(is_of_node)
+                .map(|acl| &*acl.principal),
+        );
+        self.acls(&nodes);
+        self.users(&nodes);
+        self.quotas();
+        let takes_away = [Stage::PrunedUsers, Stage::PrunedAcls]
+            .iter()
+            .any(|it| self.plan.stages.contains_key(it));
+        if takes_away || self.wishes.resets_passwords {
+            self.require_acting_user();
+        }
+    }
+
+    fn require_acting_user(&mut self) {
+        let veto = "The plan could shut out the user who runs it, and this login does not show who that is. \
+                    Name the user with --acting-user.";
+        if self.wishes.acting_user.is_none() && !self.plan.vetoes.iter().any(|it| it == veto) {
+            self.plan.vetoes.push(veto.to_owned());
+        }
+    }
+
+    /// True if what belongs to this principal is not pruned.
+    fn spares(&mut self, principal: &str, nodes: &BTreeSet<&str>) -> bool {
+        let reason = match principal {
+            _ if self.is_acting(principal) => "runs this command",
+            _ if nodes.contains(principal) => "has ClusterAction, as the nodes do",
+            _ => return false,
+        };
+        self.plan
+            .spared
+            .insert(format!("what belongs to {principal}, who {reason}"));
+        true
+    }
+
+    fn acls(&mut self, nodes: &BTreeSet<&str>) {
+        let (wanted, found) = (self.wanted, self.found);
+        if found.lacks_authorizer && !wanted.acls.is_empty() {
+            let obstacle = "The cluster has no authorizer, so it takes no ACLs. Set authorizer.class.name.";
+            return self.plan.obstacles.push(obstacle.to_owned());
+        }
+        for acl in wanted.acls.difference(&found.state.acls) {
+            let stage = match allows(acl) {
+                true if self.is_acting(&acl.principal) => Stage::OwnAllows,
+                true => Stage::Allows,
+                false => Stage::Denies,
+            };
+            self.add(stage, Change::AddAcl(acl.clone()));
+        }
+        let mut extras = BTreeSet::new();
+        for acl in found.state.acls.difference(&wanted.acls) {
+            if !self.may_prune(Section::Acls, &acl_name(acl)) {
+                continue;
+            }
+            if !allows(acl) {
+                self.plan
+                    .spared
+                    .insert(format!("the DENY ACLs on {}", resource_of(acl)));
+            } else if !self.spares(&acl.principal, nodes) {
+                extras.insert(acl);
+            }
+        }
+        let is_kept = |acl: &&AccessControlEntry| !self.wishes.prunes || !extras.contains(*acl);
+        let after = Vec::from_iter(wanted.acls.union(&found.state.acls).filter(is_kept));
+        if !self.wishes.accepts_risky_acls {
+            self.refuse_lockout(&after);
+            self.refuse_opening(&extras, &after);
+        }
+        for acl in extras {
+            self.prune(Stage::PrunedAcls, Change::RemoveAcl(acl.clone()));
+        }
+    }
+
+    /// Whoever may still change ACLs can mend all else. A user who may not do so now, by the ACLs, is either
+    /// a super user or can change nothing.
+    fn refuse_lockout(&mut self, after: &[&AccessControlEntry]) {
+        let on_cluster = |acl: &&AccessControlEntry| is_on(acl, ResourceType::Cluster);
+        let found = self.found;
+        let before = Vec::from_iter(found.state.acls.iter().filter(on_cluster));
+        let after = Vec::from_iter(after.iter().copied().filter(on_cluster));
+        let administers = |acls: &[&AccessControlEntry]| {
+            let mut own = acls
+                .iter()
+                .filter(|it| self.is_acting(&it.principal) || &*it.principal == "User:*");
+            let alters = [codes::ALL_OPERATIONS, AclOperation::Alter as i8];
+            let is_denied = own
+                .clone()
+                .any(|it| denies(it, AclOperation::Alter) || denies(it, AclOperation::Describe));
+            (acls.is_empty() && found.may_allow_everyone)
+                || (!is_denied && own.any(|it| allows(it) && alters.contains(&it.operation)))
+        };
+        let is_shut_out = administers(&before) && !administers(&after);
+        let adds_deny = after.iter().any(|acl| !allows(acl) && !before.contains(acl));
+        match &self.wishes.acting_user {
+            None if is_shut_out || adds_deny => self.require_acting_user(),
+            Some(user) if is_shut_out => self.plan.vetoes.push(format!(
+                "With these ACLs, {user} could no longer change ACLs. Allow it alter on the cluster, and \
+                 deny it nothing there. If it is a super user, add --accept-risky-acls."
+            )),
+            _ => {}
+        }
+    }
+
+    fn refuse_opening(&mut self, extras: &BTreeSet<&AccessControlEntry>, after: &[&AccessControlEntry]) {
+        if !self.found.may_allow_everyone || !self.wishes.prunes {
+            return;
+        }
+        let resource = |acl: &&AccessControlEntry| (acl.resource_type, acl_name(acl));
+        let guarded = BTreeSet::from_iter(after.iter().map(resource));
+        let wide = BTreeSet::from_iter(after.iter().filter(|acl| is_wide(acl)).map(resource));
+        let is_opened = |acl: &&AccessControlEntry| {
+            let own = resource(acl);
+            !guarded.contains(&own)
+                && !wide
+                    .iter()
+                    .any(|(kind, entry)| *kind == own.0 && covers(entry, &own.1))
+        };
+        let opened = BTreeSet::from_iter(extras.iter().copied().filter(is_opened).map(resource_of));
+        if !opened.is_empty() {
+            self.plan.vetoes.push(format!(
+                "Without their last ACLs, these may be open to everybody: {}. Give each an ACL. If the nodes \
+                 have allow.everyone.if.no.acl.found=false, add --accept-risky-acls.",
+                some_of(opened)
+            ));
+        }
+    }
+
+    fn users(&mut self, nodes: &BTreeSet<&str>) {
+        let (wanted, found) = (self.wanted, self.found);
+        for (name, user) in &wanted.users {
+            let present = found
+                .state
+                .users
+                .get(name)
+                .map_or(&[][..], |it| &it.mechanisms[..]);
+            let resets = self.wishes.resets_passwords
+                && user.password.is_some()
+                && !self.spares(&format!("User:{name}"), nodes);
+            // A reset also covers a mechanism that the file lacks, where the old password would still work.
+            let is_due = |it: &ScramMechanism| {
+                if present.contains(it) {
+                    resets
+                } else {
+                    user.mechanisms.contains(it)
+                }
+            };
+            for mechanism in ScramMechanism::ALL.into_iter().filter(is_due) {
+                match user.password {
+                    Some(_) => self.add(Stage::Passwords, Change::SetPassword(name.clone(), mechanism)),
+                    None => self.plan.obstacles.push(format!(
+                        "The user {} has no password for {}. Give it a password-env or a password-file.",
+                        quoted(name),
+                        mechanism.name()
+                    )),
+                }
+            }
+        }
+        let with_acls = BTreeSet::from_iter(found.state.acls.iter().map(|acl| &*acl.principal));
+        for (name, user) in &found.state.users {
+            let (kept, principal) = (wanted.users.get(name), format!("User:{name}"));
+            let mut extras = user.mechanisms.clone();
+            extras.retain(|it| kept.is_none_or(|kept| !kept.mechanisms.contains(it)));
+            if extras.is_empty() || !self.may_prune(Section::Users, name) || self.spares(&principal, nodes) {
+                continue;
+            }
+            // A cluster does not show its super users, and the nodes may log in as one.
+            let is_unnamed = kept.is_none() && wanted.owning_entry(Section::Users, name) == Some(EVERYTHING);
+            if self.wishes.prunes && is_unnamed && !with_acls.contains(principal.as_str()) {
+                self.plan.obstacles.push(format!(
+                    "The user {} has no ACLs, so it may be a super user or the login of the nodes. Add it to \
+                     `users` to keep it, or to `owns` to prune it.",
+                    quoted(name)
+                ));
+                continue;
+            }
+            for mechanism in extras {
+                self.prune(
+                    Stage::PrunedUsers,
+                    Change::RemovePassword(name.clone(), mechanism),
+                );
+            }
+        }
+    }
+
+    fn quotas(&mut self) {
+        let (wanted, found, none) = (self.wanted, self.found, Values::new());
+        for (entity, new) in &wanted.quotas {
+            let edits = edits(found.state.quotas.get(entity).unwrap_or(&none), new);
+            if !edits.is_empty() {
+                self.add(Stage::Quotas, Change::Quota(entity.clone(), edits));
+            }
+        }
+        for (entity, old) in found
+            .state
+            .quotas
+            .iter()
+            .filter(|(it, _)| !wanted.quotas.contains_key(*it))
+        {
+            let name = quota_name(entity);
+            if self.may_prune(Section::Quotas, name)
+                && !self.spares(&format!("User:{name}"), &BTreeSet::new())
+            {
+                self.prune(
+                    Stage::PrunedQuotas,
+                    Change::Quota(entity.clone(), edits(old, &none)),
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! Finds the steps that give a cluster the description in the files. Pure.
+//!
+//! ```text
+//! topics    the steps for topics and for the cluster's defaults
+//! access    the steps for ACLs, users and quotas
+//! losses    whether a change of configs deletes records
+//! report    a plan as text and as JSON
+//! ```
+
+mod access;
+pub(crate) mod losses;
+#[cfg(test)]
+mod plan_test;
+pub(crate) mod report;
+mod topics;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::description::{Description, EVERYTHING, Section, Topic, acl_name, is_on};
+use crate::survey::Found;
+use kavka_concepts::client_quotas::ClientQuotaEntity;
+use kavka_config::protected_topics::covers;
+use kavka_copying::acls::rules::allows;
+use kavka_copying::configs::Values;
+use kavka_security::acl::{AccessControlEntry, AclOperation, ResourceType, codes};
+use kavka_security::sasl::scram::ScramMechanism;
+
+/// The old and the new value of each key that changes.
+pub(crate) type Edits = BTreeMap<String, (Option<String>, Option<String>)>;
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Wishes {
+    pub prunes: bool,
+    pub resets_passwords: bool,
+    pub accepts_risky_acls: bool,
+    /// It is `None` if the login does not show the name.
+    pub acting_user: Option<String>,
+}
+
+/// A stage begins only after all earlier ones have succeeded. In this order a run can end at any point, and
+/// no record is gone and nobody is let in unless the old or the new description says so.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stage {
+    /// The first ACL on a resource can close it to all others, the acting user too.
+    OwnAllows,
+    Denies,
+    /// A topic that gives up a config of its own must find the longer default in place.
+    MilderDefaults,
+    /// Topics come before their ALLOW ACLs, so that no client creates them with other settings.
+    Topics,
+    /// A topic that is to keep its records must have its own config by now.
+    StricterDefaults,
+    Quotas,
+    Allows,
+    /// A user can log in only when its limits are in place, and until they are removed.
+    Passwords,
+    PrunedUsers,
+    PrunedAcls,
+    PrunedQuotas,
+    PrunedTopics,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Change {
+    Defaults(Edits),
+    CreateTopic(String, Topic),
+    Configure(String, Edits),
+    /// It has the old and the new number of partitions.
+    Grow(String, i32, i32),
+    DeleteTopic(String),
+    Quota(ClientQuotaEntity, Edits),
+    AddAcl(AccessControlEntry),
+    RemoveAcl(AccessControlEntry),
+    SetPassword(String, ScramMechanism),
+    RemovePassword(String, ScramMechanism),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Plan {
+    pub stages: BTreeMap<Stage, Vec<Change>>,
+    /// What would be pruned with `--prune`.
+    pub unpruned: Vec<Change>,
+    /// Each names a change that deletes records.
+    pub losses: Vec<String>,
+    /// Each is a difference that no step removes. The steps can still be taken.
+    pub obstacles: Vec<String>,
+    /// Each is a reason to take no step.
+    pub vetoes: Vec<String>,
+    /// Each names something that is left alone, and is no drift.
+    pub spared: BTreeSet<String>,
+}
+
+impl Plan {
+    pub fn has_drift(&self) -> bool {
+        !(self.stages.is_empty() && self.unpruned.is_empty() && self.obstacles.is_empty())
+    }
+}
+
+pub(crate) fn plan(wanted: &Description, found: &Found, wishes: &Wishes) -> Plan {
+    let mut planner = Planner {
+        wanted,
+        found,
+        wishes,
+        disputed: BTreeSet::new(),
+        plan: Plan::default(),
+    };
+    if wishes.prunes {
+        planner.find_other_teams();
+    }
+    planner.topics_and_defaults();
+    planner.access();
+    planner.plan
+}
+
+struct Planner<'a> {
+    wanted: &'a Description,
+    found: &'a Found,
+    wishes: &'a Wishes,
+    /// The prefixes, each with its star, that the files own but that seem to be another team's.
+    disputed: BTreeSet<String>,
+    plan: Plan,
+}
+
+impl Planner<'_> {
+    fn add(&mut self, stage: Stage, change: Change) {
+        self.plan.stages.entry(stage).or_default().push(change);
+    }
+
+    fn prune(&mut self, stage: Stage, change: Change) {
+        match self.wishes.prunes {
+            true => self.add(stage, change),
+            false => self.plan.unpruned.push(change),
+        }
+    }
+
+    fn may_prune(&self, section: Section, name: &str) -> bool {
+        self.wanted.owns(section, name) && !self.disputed.iter().any(|prefix| covers(prefix, name))
+    }
+
+    fn is_acting(&self, principal: &str) -> bool {
+        principal
+            .strip_prefix("User:")
+            .is_some_and(|name| Some(name) == self.wishes.acting_user.as_deref())
+    }
+
+    /// One team's prefix may begin with another's, and its file may not be among these. The cluster shows
+    /// such a team by an ACL on the longer prefix, for a user whom the files do not know. That user either
+    /// manages the prefix, or has topics there that the files lack.
+    fn find_other_teams(&mut self) {
+        let (wanted, found) = (self.wanted, self.found);
+        let known = BTreeSet::from_iter(wanted.acls.iter().map(|acl| &acl.principal));
+        for acl in &found.state.acls {
+            let is_on_prefix = is_on(acl, ResourceType::Topic) && acl.pattern_type == codes::PREFIXED;
+            if !is_on_prefix
+                || !allows(acl)
+                || known.contains(&acl.principal)
+                || self.is_acting(&acl.principal)
+            {
+                continue;
+            }
+            let prefix = acl_name(acl);
+            let entries = Section::ALL
+                .iter()
+                .filter_map(|it| wanted.owning_entry(*it, &prefix));
+            if entries
+                .max_by_key(|it| it.len())
+                .is_none_or(|it| it == prefix || it == EVERYTHING)
+            {
+                continue;
+            }
+            let names = found
+                .state
+                .topics
+                .range(acl.resource_name.to_string()..)
+                .map(|(name, _)| name);
+            let mut extras = names
+                .take_while(|name| covers(&prefix, name))
+                .filter(|it| self.is_extra(it));
+            let manages = [codes::ALL_OPERATIONS, AclOperation::AlterConfigs as i8].contains(&acl.operation);
+            let is_disputed = (manages && wanted.owns(Section::Acls, &prefix))
+                || extras.any(|name| self.reason_to_spare(name).is_none());
+            if is_disputed && self.disputed.insert(prefix.clone()) {
+                self.plan.obstacles.push(format!(
+                    "{prefix} may be another team's, because {} has an ACL on it, so nothing there is \
+                     pruned. Add it to `except`, or to `owns` if it is yours.",
+                    acl.principal
+                ));
+            }
+        }
+    }
+}
+
+fn edits(old: &Values, new: &Values) -> Edits {
+    let keys = old
+        .keys()
+        .chain(new.keys())
+        .filter(|key| old.get(*key) != new.get(*key));
+    keys.map(|key| (key.clone(), (old.get(key).cloned(), new.get(key).cloned())))
+        .collect()
+}

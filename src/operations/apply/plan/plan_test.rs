@@ -1,0 +1,160 @@
+//! Tests what a plan changes, in which order, and what it refuses.
+
+use super::{Plan, Wishes, plan, report};
+use crate::description::Description;
+use crate::files::Files;
+use crate::survey::Found;
+
+fn described(text: &str) -> Description {
+    let mut files = Files::default();
+    files.add("test.yaml", text).unwrap();
+    files.wanted
+}
+
+/// The brokers' files keep records for seven days.
+fn cluster(text: &str) -> Found {
+    let mut found = Found::default();
+    found.state = described(text);
+    for (key, fixed) in [
+        ("retention.ms", "604800000"),
+        ("retention.bytes", "-1"),
+        ("cleanup.policy", "delete"),
+    ] {
+        let default = found.state.defaults.get(&format!("log.{key}")).cloned();
+        found.inherited.0.insert(key, (default, Some(fixed.to_owned())));
+    }
+    found
+}
+
+fn pruning(found: &Found, text: &str) -> Plan {
+    let mut wishes = Wishes::default();
+    (wishes.prunes, wishes.acting_user) = (true, Some("me".to_owned()));
+    plan(&described(text), found, &wishes)
+}
+
+#[test]
+fn losses_go_by_the_values_in_force() {
+    for (old, new, loses) in [
+        ("", "retention.ms: 6d", true),
+        ("", "retention.ms: 8d", false),
+        ("retention.ms: 8d", "", true),
+        ("retention.ms: 6d", "", false),
+        ("retention.ms: forever", "retention.ms: 900d", true),
+        ("", "retention.bytes: 1TiB", true),
+        ("", "cleanup.policy: compact", true),
+        ("cleanup.policy: compact", "", true),
+        (
+            "cleanup.policy: [compact, delete]",
+            "cleanup.policy: compact, retention.ms: 1s",
+            false,
+        ),
+        (
+            "cleanup.policy: compact, min.compaction.lag.ms: 1d",
+            "cleanup.policy: compact",
+            true,
+        ),
+        (
+            "remote.storage.enable: true",
+            "remote.storage.enable: false",
+            true,
+        ),
+        ("", "unclean.leader.election.enable: true", true),
+        ("", "segment.ms: 1h", false),
+    ] {
+        let text = |configs| format!("topics: {{a: {{configs: {{{configs}}}}}}}");
+        assert_eq!(
+            pruning(&cluster(&text(old)), &text(new)).losses.len(),
+            usize::from(loses),
+            "{old} -> {new}"
+        );
+    }
+    let found =
+        cluster("defaults: {log.retention.ms: 30d}\ntopics: {a: {}, b: {configs: {retention.ms: 9d}}}");
+    for text in ["defaults: {log.retention.ms: 20d}", "owns: '*'\ndefaults:"] {
+        assert_eq!(pruning(&found, text).losses, ["the new defaults, in a"]);
+    }
+}
+
+#[test]
+fn no_state_between_two_steps_deletes_or_opens_more() {
+    let found = cluster("topics: {a: {configs: {retention.bytes: 9}}}\ndefaults: {log.retention.bytes: 1}");
+    let wanted = "defaults: {log.retention.ms: 1d, log.retention.bytes: 9}\nusers: {u: {password-env: P}}\n\
+        topics: {a: {configs: {retention.ms: 7d}}}\nacls:\n- {allow: User:u, topic: a, operations: read}\n\
+        - {deny: User:v, topic: a, operations: read}\n- {allow: User:me, topic: a, operations: all}";
+    let plan = pruning(&found, wanted);
+    let expected = [
+        "+ acl {allow: User:me, topic: a, operations: [all]}",
+        "+ acl {deny: User:v, topic: a, operations: [read]}",
+        "~ default log.retention.bytes: 1 -> 9",
+        "~ topic a retention.bytes: 9 -> (not set)",
+        "~ topic a retention.ms: (not set) -> 7d",
+        "+ default log.retention.ms: (not set) -> 1d",
+        "+ acl {allow: User:u, topic: a, operations: [read]}",
+        "+ user u password for SCRAM-SHA-512",
+    ];
+    assert_eq!(report::steps(&plan), expected);
+    assert!(plan.losses.is_empty());
+    let found = cluster("topics: {a: {configs: {cleanup.policy: compact}}}");
+    assert_eq!(
+        pruning(&found, "defaults: {log.cleanup.policy: compact}\ntopics: {a: {}}")
+            .vetoes
+            .len(),
+        1
+    );
+}
+
+#[test]
+fn pruning_keeps_to_what_the_files_own() {
+    let found = cluster(
+        "topics: {shop.old: {}, shop.app-x-changelog: {}, shop.eu.orders: {}, shopping: {}}\n\
+         users: {shop.old: {}, shop.eu.app: {}, other: {}}\nquotas: [{default: user, producer_byte_rate: 1}]\nacls:\n\
+         - {allow: User:shop.old, topic: shop.*, operations: read}\n\
+         - {allow: User:shop.old, topic: sho*, operations: read}\n\
+         - {allow: User:me, topic: shop.*, operations: all}\n\
+         - {deny: User:bad, topic: shop.*, operations: all}\n\
+         - {allow: User:shop.eu.app, topic: shop.eu.*, operations: write}",
+    );
+    let expected = [
+        "- user shop.old password for SCRAM-SHA-512",
+        "- acl {allow: User:shop.old, topic: shop.*, operations: [read]}",
+        "- topic shop.old",
+    ];
+    let sections = "topics:\nusers:\nquotas:\nacls:\n";
+    for (claim, obstacles) in [("owns: shop.*", 1), ("owns: shop.*\nexcept: shop.eu.*", 0)] {
+        let plan = pruning(&found, &format!("{claim}\n{sections}"));
+        assert_eq!(report::steps(&plan), expected);
+        assert_eq!((plan.obstacles.len(), plan.losses.len()), (obstacles, 1));
+    }
+    let plan = pruning(&found, "owns: [shop.*, shop.eu.*]\ntopics:");
+    assert_eq!(
+        report::steps(&plan),
+        ["- topic shop.eu.orders", "- topic shop.old"]
+    );
+    let plan = pruning(&found, "owns: '*'\nusers: {shop.old: {}, shop.eu.app: {}}");
+    assert!(plan.stages.is_empty() && plan.obstacles[0].contains("super user"));
+}
+
+#[test]
+fn acls_neither_shut_out_the_acting_user_nor_open_a_topic() {
+    let on_cluster = |who: &str| format!("acls: [{{{who}, cluster: kafka-cluster, operations: alter}}]");
+    let found = cluster(&on_cluster("allow: User:*"));
+    assert_eq!(pruning(&found, "owns: '*'\nacls:").vetoes.len(), 1);
+    assert_eq!(pruning(&found, &on_cluster("deny: User:me")).vetoes.len(), 1);
+    assert!(pruning(&found, &on_cluster("deny: User:you")).vetoes.is_empty());
+    let unknown = plan(
+        &described(&on_cluster("deny: User:you")),
+        &found,
+        &Wishes::default(),
+    );
+    assert!(unknown.vetoes[0].contains("--acting-user"));
+
+    let mut found = cluster("acls: [{allow: User:a, topic: shop.a, operations: read}]");
+    found.may_allow_everyone = true;
+    assert_eq!(pruning(&found, &on_cluster("allow: User:you")).vetoes.len(), 1);
+    assert!(pruning(&found, "owns: shop.*\nacls:").vetoes[0].contains("open to everybody"));
+    assert!(
+        pruning(&found, "owns: shop.*\napplications: {b: {produce: shop.*}}")
+            .vetoes
+            .is_empty()
+    );
+}

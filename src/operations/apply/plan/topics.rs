@@ -1,0 +1,195 @@
+//! Plans the changes of topics and of the cluster's defaults.
+
+use super::losses::default_key;
+use super::{Change, Edits, Planner, Stage, edits};
+use crate::description::{EVERYTHING, Section, Topic, is_internal};
+use kavka_config::protected_topics::{PROTECTED_TOPICS, covers};
+use kavka_config::value::split_list;
+use kavka_copying::configs::POLICY;
+use kavka_copying::sentences::some_of;
+
+/// A controller sets this default by itself, and refuses to remove it.
+const MIN_ISR: &str = "min.insync.replicas";
+/// Streams, Connect and MirrorMaker create topics with these endings.
+const OWN_ENDINGS: [&str; 6] = [
+    "-changelog",
+    "-repartition",
+    "connect-configs",
+    "connect-offsets",
+    "connect-status",
+    ".internal",
+];
+/// Streams has these in the names of its topics for a join by a foreign key.
+const JOIN_PARTS: [&str; 2] = ["-subscription-registration-", "-subscription-response-"];
+
+impl Planner<'_> {
+    pub(super) fn topics_and_defaults(&mut self) {
+        let (wanted, found) = (self.wanted, self.found);
+        let defaults = self.defaults();
+        for (name, new) in wanted
+            .topics
+            .iter()
+            .filter(|(name, _)| !found.state.topics.contains_key(*name))
+        {
+            self.add(Stage::Topics, Change::CreateTopic(name.clone(), new.clone()));
+        }
+        let mut harmed_by_defaults = Vec::new();
+        for (name, old) in &found.state.topics {
+            match wanted.topics.get(name) {
+                Some(_) if found.copies.contains(name) => {
+                    self.plan.spared.insert(format!(
+                        "the topic {name}, whose settings a mirror or a restore decides"
+                    ));
+                }
+                Some(new) => {
+                    self.compare(name, old, new, &defaults);
+                    continue;
+                }
+                None if self.may_prune(Section::Topics, name) => self.prune_topic(name),
+                None => {}
+            }
+            if !found
+                .inherited
+                .harmful_keys(&old.configs, &old.configs, &defaults)
+                .is_empty()
+            {
+                harmed_by_defaults.push(name.clone());
+            }
+        }
+        if !harmed_by_defaults.is_empty() {
+            self.plan
+                .losses
+                .push(format!("the new defaults, in {}", some_of(harmed_by_defaults)));
+        }
+    }
+
+    /// Returns all the edits that it has planned.
+    fn defaults(&mut self) -> Edits {
+        let (wanted, found) = (self.wanted, self.found);
+        let mut all = edits(&found.state.defaults, &wanted.defaults);
+        for key in &found.hidden_defaults {
+            if all.remove(key).is_some() {
+                self.plan.spared.insert(format!(
+                    "the default {key}, whose value the cluster does not show"
+                ));
+            }
+        }
+        let owns_defaults = wanted.owns(Section::Defaults, EVERYTHING);
+        all.retain(|key, (_, new)| new.is_some() || (owns_defaults && key != MIN_ISR));
+        if !self.wishes.prunes {
+            let (set, removed): (Edits, Edits) = all.into_iter().partition(|(_, (_, new))| new.is_some());
+            self.plan
+                .unpruned
+                .extend((!removed.is_empty()).then_some(Change::Defaults(removed)));
+            all = set;
+        }
+        if let Some((Some(old), new)) = all.get(PROTECTED_TOPICS) {
+            let kept = split_list(new.as_deref().unwrap_or_default());
+            let lifted = split_list(old)
+                .into_iter()
+                .filter(|it| !kept.iter().any(|entry| covers(entry, it)));
+            self.plan
+                .losses
+                .extend(lifted.map(|entry| format!("the end of the protection of {entry}")));
+        }
+        let (stricter, milder): (Edits, Edits) = all
+            .clone()
+            .into_iter()
+            .partition(|(key, _)| found.inherited.is_stricter(key, &all));
+        for (stage, edits) in [
+            (Stage::MilderDefaults, milder),
+            (Stage::StricterDefaults, stricter),
+        ] {
+            if !edits.is_empty() {
+                self.add(stage, Change::Defaults(edits));
+            }
+        }
+        all
+    }
+
+    fn compare(&mut self, name: &str, old: &Topic, new: &Topic, defaults: &Edits) {
+        match old.partitions.zip(new.partitions) {
+            Some((has, wants)) if has < wants => {
+                self.add(Stage::Topics, Change::Grow(name.to_owned(), has, wants))
+            }
+            Some((has, wants)) if has > wants => self.plan.obstacles.push(format!(
+                "{name} has {has} partitions, and no topic can get fewer. Correct the file, or delete the \
+                 topic and its records with `kavka topics --delete --topic {name}`."
+            )),
+            _ => {}
+        }
+        if let Some((has, wants)) = old
+            .replication_factor
+            .zip(new.replication_factor)
+            .filter(|(has, wants)| has != wants)
+        {
+            let command = match has < wants {
+                true => format!("add-replicas --topic {name} --replication-factor {wants} --execute"),
+                false => "reassign-partitions".to_owned(),
+            };
+            self.plan.obstacles.push(format!(
+                "{name} has the replication factor {has}, not {wants}. Change that with `kavka {command}`."
+            ));
+        }
+        let edits = edits(&old.configs, &new.configs);
+        // Between the two stages the topic would have the old default, which neither description gives it.
+        let drops_policy = edits.get(POLICY).is_some_and(|(_, new)| new.is_none());
+        if drops_policy && default_key(POLICY).is_some_and(|key| defaults.contains_key(key)) {
+            self.plan.vetoes.push(format!(
+                "{name} gives up its own {POLICY} while the default changes. Apply the default first."
+            ));
+        }
+        let keys = self
+            .found
+            .inherited
+            .harmful_keys(&old.configs, &new.configs, defaults);
+        if !keys.is_empty() {
+            self.plan
+                .losses
+                .push(format!("the new {} of {name}", keys.join(" and ")));
+        }
+        if !edits.is_empty() {
+            self.add(Stage::Topics, Change::Configure(name.to_owned(), edits));
+        }
+    }
+
+    pub(super) fn is_extra(&self, topic: &str) -> bool {
+        self.wanted.owns(Section::Topics, topic) && !self.wanted.topics.contains_key(topic)
+    }
+
+    pub(super) fn reason_to_spare(&self, topic: &str) -> Option<&'static str> {
+        let lowercase = topic.to_lowercase();
+        let is_of_join = topic.ends_with("-topic") && JOIN_PARTS.iter().any(|part| lowercase.contains(part));
+        let lists = [self.wanted, &self.found.state].map(|it| it.defaults.get(PROTECTED_TOPICS));
+        let mut protected = lists.into_iter().flatten().flat_map(|list| split_list(list));
+        if topic.starts_with('_') {
+            Some("is internal")
+        } else if is_of_join || OWN_ENDINGS.iter().any(|ending| topic.ends_with(ending)) {
+            Some("is one of Streams or Connect")
+        } else if self.found.copies.contains(topic) {
+            Some("a mirror or a restore writes")
+        } else {
+            protected
+                .any(|entry| covers(&entry, topic))
+                .then_some("is protected")
+        }
+    }
+
+    fn prune_topic(&mut self, name: &str) {
+        match self.reason_to_spare(name) {
+            Some(_) if is_internal(name) => {}
+            Some(reason) => {
+                _ = self
+                    .plan
+                    .spared
+                    .insert(format!("the topic {name}, which {reason}"))
+            }
+            None => {
+                self.plan
+                    .losses
+                    .extend(self.wishes.prunes.then(|| format!("the deletion of {name}")));
+                self.prune(Stage::PrunedTopics, Change::DeleteTopic(name.to_owned()));
+            }
+        }
+    }
+}

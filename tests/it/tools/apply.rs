@@ -1,0 +1,370 @@
+//! `kavka export` and `kavka apply` against a node.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::time::{Duration, Instant};
+
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka_protocol::ApiKey;
+
+use crate::support::node::{Node, wait_until};
+use crate::support::ports::Port;
+use crate::support::tool::RunningTool;
+use crate::support::{front, tool};
+
+const AUTHORIZER: [(&str, &str); 2] = [
+    ("authorizer.class.name", STANDARD_AUTHORIZER),
+    ("super.users", "User:ANONYMOUS"),
+];
+const PASSWORD: &str = "correct horse";
+const SHOP: &str = "\
+# The shop's café.
+owns: shop-*
+defaults: {log.retention.ms: 14d}
+topics:
+  shop-orders:
+    partitions: 2
+    replication-factor: 1
+    configs: {retention.ms: 30d, retention.bytes: 10GiB}
+users:
+  shop-app: {password-file: password}
+applications:
+  shop-app: {produce: shop-*, manage: shop-*}
+quotas:
+  - {user: shop-app, producer_byte_rate: 10MiB}
+  - {default: [user, client-id], request_percentage: 12.5}
+acls:
+  - {deny: User:*, topic: shop-cards, operations: write}
+";
+
+/// Saves a file beside the node's own, with the password that `SHOP` names.
+fn saved(node: &Node, name: &str, bytes: impl AsRef<[u8]>) -> String {
+    let path = node.properties_path().with_file_name(name);
+    std::fs::write(path.with_file_name("password"), format!("{PASSWORD}\r\n")).unwrap();
+    std::fs::write(&path, bytes).unwrap();
+    path.display().to_string()
+}
+
+/// Returns stdout and stderr together, which must have `words`.
+#[track_caller]
+fn expect(address: SocketAddr, line: &str, code: i32, words: &str) -> String {
+    let printed = tool::run(address, line);
+    assert_eq!(printed.code, code, "{line}: {printed:?}");
+    let text = printed.stdout + &printed.stderr;
+    assert!(text.contains(words) && !text.contains(PASSWORD), "{line}: {text}");
+    text
+}
+
+fn export(address: SocketAddr) -> String {
+    expect(
+        address,
+        "export --only defaults,topics,users,quotas,acls",
+        0,
+        "owns:",
+    )
+}
+
+#[test]
+fn plan_is_carried_out_and_drift_is_found() {
+    let node = Node::start(&AUTHORIZER);
+    let (address, file) = (node.address(), saved(&node, "shop.yaml", SHOP));
+    let apply =
+        |flags: &str, code, words: &str| expect(address, &format!("apply {file} {flags}"), code, words);
+    let empty = export(address);
+    apply("--prune", 0, "+ topic shop-orders {partitions: 2,");
+    apply("--check --output json", 2, "\"has_drift\":true");
+    assert_eq!(export(address), empty);
+    apply("--execute", 0, "Made ");
+
+    let throttle = "--add-config leader.replication.throttled.replicas=0:1";
+    expect(
+        address,
+        &format!("configs --alter --topic shop-orders {throttle}"),
+        0,
+        "",
+    );
+    expect(
+        address,
+        "topics --create --topic shop-app-counts-changelog",
+        0,
+        "",
+    );
+    expect(address, "topics --create --topic 007", 0, "");
+    apply("--check", 0, "No drift");
+    let exported = export(address);
+    assert!(
+        exported.contains("retention.bytes: 10GiB") && !exported.contains("throttled"),
+        "{exported}"
+    );
+    let copy = saved(&node, "export.yaml", &exported);
+    expect(address, &format!("apply {copy} --prune --execute"), 0, "No drift");
+
+    expect(
+        address,
+        "configs --alter --topic shop-orders --add-config retention.ms=-1",
+        0,
+        "",
+    );
+    expect(address, "topics --create --topic shop-test", 0, "");
+    apply("--check", 2, "retention.ms: -1 -> 30d");
+    let drifted = export(address);
+    apply("--execute --prune", 1, "Add --delete-records");
+    assert_eq!(export(address), drifted);
+    apply("--execute --delete-records", 0, "Made 1 change.");
+    apply("--check", 2, "- topic shop-test");
+    apply("--execute --delete-records --prune", 0, "Made 1 change.");
+    assert_eq!(export(address), exported);
+
+    for (text, code, words) in [
+        ("defaults: {log.retention.ms: 13d}", 1, "the new defaults, in 007"),
+        // The node's own seven days would apply.
+        ("owns: '*'\ndefaults:", 1, "the new defaults, in 007"),
+        (
+            "topics: {007: {configs: {retention.ms: 13d}}}",
+            1,
+            "the new retention.ms of 007",
+        ),
+        (
+            "topics: {007: {partitions: 3, configs: {retention.ms: 15d}}}",
+            0,
+            "Made 2 changes.",
+        ),
+        ("topics: {007: {partitions: 2}}", 1, "no topic can get fewer"),
+        (
+            "topics: {007: {replication-factor: 2}}",
+            1,
+            "kavka add-replicas --topic 007",
+        ),
+        (
+            "topics: {wide: {replication-factor: 2}}",
+            1,
+            "These changes failed",
+        ),
+        (
+            "topics: {new: {configs: {retention: 1d}}}",
+            1,
+            "other.yaml:1: The config \"retention\" is unknown",
+        ),
+        ("users: {bob: {}}", 1, "has no password"),
+        (
+            "topics: {new: {}}\nusers: {bob: {password-env: correct horse}}",
+            1,
+            "other.yaml:2: The password",
+        ),
+    ] {
+        let prune = if text.contains("owns") { " --prune" } else { "" };
+        let file = saved(&node, "other.yaml", text);
+        expect(address, &format!("apply {file} --execute{prune}"), code, words);
+    }
+    assert!(!export(address).contains("new:"));
+}
+
+#[test]
+fn files_are_read_as_windows_saves_them() {
+    let node = Node::start(&AUTHORIZER);
+    let plan = |bytes: &[u8], code, words: &str| {
+        expect(
+            node.address(),
+            &format!("apply {}", saved(&node, "shop.yaml", bytes)),
+            code,
+            words,
+        )
+    };
+    let expected = plan(SHOP.as_bytes(), 0, "+ topic");
+    let windows = format!("\u{feff}{}", SHOP.trim_end().replace('\n', " \r\n"));
+    let utf_16 = |bytes_of: fn(u16) -> [u8; 2]| Vec::from_iter(windows.encode_utf16().flat_map(bytes_of));
+    let old_mac = SHOP.replace('\n', "\r").into_bytes();
+    for bytes in [
+        windows.clone().into_bytes(),
+        utf_16(u16::to_le_bytes),
+        utf_16(u16::to_be_bytes),
+        old_mac,
+    ] {
+        assert_eq!(plan(&bytes, 0, ""), expected);
+    }
+    plan(
+        &Vec::from_iter(SHOP.chars().map(|letter| letter as u8)),
+        1,
+        "line 1 is not UTF-8",
+    );
+    plan(SHOP.replace("  ", "\t").as_bytes(), 1, "tab");
+    plan(b"", 1, "shop.yaml:1: The file describes nothing");
+}
+
+#[test]
+fn team_applies_its_own_topics_and_gets_no_partial_picture() {
+    let (mut node, port) = (Node::new(Vec::new(), &AUTHORIZER), Port::free());
+    let login = SocketAddr::from(([127, 0, 0, 1], port.number()));
+    let listeners = format!(
+        "PLAINTEXT://{},CONTROLLER://{},LOGIN://{login}",
+        node.address(),
+        node.controller_address()
+    );
+    let module = "org.apache.kafka.common.security.scram.ScramLoginModule required";
+    node.configure(&[
+        ("listeners", &listeners),
+        ("advertised.listeners", &listeners),
+        (
+            "listener.security.protocol.map",
+            "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:SASL_PLAINTEXT",
+        ),
+        ("sasl.enabled.mechanisms", "SCRAM-SHA-512"),
+        (
+            "listener.name.login.scram-sha-512.sasl.jaas.config",
+            &format!("{module};"),
+        ),
+        ("controller.quota.window.num", "2"),
+    ]);
+    node.start_again();
+    let shop = SHOP.replace("producer_byte_rate: 10MiB", "controller_mutation_rate: 5");
+    expect(
+        node.address(),
+        &format!("apply {} --execute", saved(&node, "shop.yaml", shop)),
+        0,
+        "Made ",
+    );
+    let properties = format!(
+        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\n\
+         sasl.jaas.config={module} username=\"shop-app\" password=\"{PASSWORD}\";"
+    );
+    let properties = saved(&node, "shop.properties", properties);
+    let as_team = |line: &str, code, words: &str| {
+        expect(
+            login,
+            &format!("{line} --command-config {properties}"),
+            code,
+            words,
+        )
+    };
+    let apply = |text: &str, flags: &str, code, words: &str| {
+        as_team(
+            &format!("apply {} {flags}", saved(&node, "team.yaml", text)),
+            code,
+            words,
+        )
+    };
+    // The quota of mutations lets only some of these pass at once.
+    let more = String::from_iter((0..4).map(|it| format!("  shop-{it}: {{partitions: 6}}\n")));
+    let own = as_team("export --prefix shop- --only topics", 0, "shop-orders:") + &more;
+    apply(&own, "--execute --prune", 0, "Made 4 changes.");
+    apply(&own, "--check", 0, "No drift in topics.");
+
+    as_team("export --only topics", 1, "may not describe the topics *");
+    as_team("export --prefix shop-", 1, "Cannot read the ACLs");
+    apply(
+        &own.replace("shop-*", "shop*"),
+        "--check",
+        1,
+        "may not describe the topics shop*",
+    );
+    apply(
+        "topics: {billing-invoices: {}}",
+        "--check",
+        1,
+        "may not describe the topics billing-invoices",
+    );
+    let hiding = "acls:\n- {allow: User:shop-app, cluster: kafka-cluster, operations: describe}\n\
+                  - {deny: User:shop-app, topic: shop-secret, operations: all}";
+    expect(
+        node.address(),
+        &format!("apply {} --execute", saved(&node, "hiding.yaml", hiding)),
+        0,
+        "Made ",
+    );
+    apply(&own, "--check", 1, "may not describe the topics shop-secret");
+}
+
+#[test]
+fn run_that_is_killed_after_each_change_is_finished_by_the_next() {
+    let changes = [
+        ApiKey::CreateAcls,
+        ApiKey::CreateTopics,
+        ApiKey::IncrementalAlterConfigs,
+        ApiKey::AlterUserScramCredentials,
+    ];
+    let is_holding = Arc::new(AtomicBool::new(false));
+    let proxy_holds = is_holding.clone();
+    let (node, proxy) = front::node_behind_proxy(&AUTHORIZER, move |request, response| {
+        if changes
+            .iter()
+            .any(|key| request.starts_with(&key.code().to_be_bytes()))
+        {
+            proxy_holds.store(true, SeqCst);
+            wait_until("the tool is killed", || !proxy_holds.load(SeqCst));
+        }
+        response
+    });
+    let file = saved(&node, "shop.yaml", SHOP);
+    for done in ["deny:", "+ topic", "default log.retention.ms", "allow:", "+ user"] {
+        expect(proxy, &format!("apply {file} --check"), 2, done);
+        let run = RunningTool::start(proxy, &format!("apply {file} --execute"), b"");
+        wait_until("a change is made", || is_holding.load(SeqCst));
+        drop(run);
+        is_holding.store(false, SeqCst);
+        wait_until(done, || {
+            !tool::run(proxy, &format!("apply {file}")).stdout.contains(done)
+        });
+    }
+    expect(proxy, &format!("apply {file} --check"), 0, "No drift");
+}
+
+/// Creates the topics with four ACLs each, exports and checks them, and prunes them. Each answer comes
+/// `delay` late. Returns the most requests and the longest time that one of these commands took.
+fn apply_many(topics: usize, delay: Duration) -> (usize, Duration) {
+    let requests = Arc::new(AtomicUsize::new(0));
+    let counter = requests.clone();
+    let (node, proxy) = front::node_behind_proxy(&AUTHORIZER, move |request, response| {
+        // A tool polls with ApiVersions until the node shows its change, and that depends on time.
+        counter.fetch_add(
+            usize::from(!request.starts_with(&ApiKey::ApiVersions.code().to_be_bytes())),
+            SeqCst,
+        );
+        std::thread::sleep(delay);
+        response
+    });
+    let mut text = "topics:\n".to_owned();
+    text.extend(
+        (0..topics).map(|it| format!("  t-{it}: {{partitions: 1, configs: {{retention.ms: 30d}}}}\n")),
+    );
+    text += "acls:\n";
+    let operations = "[read, write, describe, describe-configs]";
+    text.extend(
+        (0..topics).map(|it| format!("- {{allow: User:u{it}, topic: t-{it}, operations: {operations}}}\n")),
+    );
+    let (full, empty) = (
+        saved(&node, "full.yaml", text),
+        saved(&node, "empty.yaml", "owns: t-*\ntopics:\nacls:"),
+    );
+    let (made, mut most) = (format!("Made {} changes.", 2 * topics), (0, Duration::ZERO));
+    for (line, words) in [
+        (format!("apply {full} --execute"), made.as_str()),
+        (format!("apply {full} --check"), "No drift"),
+        ("export --prefix t-".to_owned(), "t-0:"),
+        (
+            format!("apply {empty} --execute --prune --delete-records"),
+            made.as_str(),
+        ),
+    ] {
+        let began = Instant::now();
+        expect(proxy, &line, 0, words);
+        let cost = (requests.swap(0, SeqCst), began.elapsed());
+        println!("{line}: {cost:?}");
+        most = (most.0.max(cost.0), most.1.max(cost.1));
+    }
+    most
+}
+
+#[test]
+fn changes_go_in_batches() {
+    let (requests, _) = apply_many(300, Duration::ZERO);
+    assert!(requests < 150, "{requests}");
+}
+
+/// docs/reference/tools/apply.md states the time.
+#[test]
+#[ignore = "scripts/test-long runs it"]
+fn five_thousand_topics_take_under_a_minute_at_60_ms() {
+    let (_, time) = apply_many(5000, Duration::from_millis(60));
+    assert!(time < Duration::from_secs(60), "{time:?}");
+}
