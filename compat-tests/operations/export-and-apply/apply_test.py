@@ -13,7 +13,8 @@ super.users=User:ANONYMOUS
 """
 PASSWORD = "correct-horse"
 BY_HAND = f"""\
-topics --create --topic orders --partitions 3 --config retention.ms=2592000000 --config min.cleanable.dirty.ratio=0.25
+topics --create --topic orders --partitions 3 --config retention.ms=2592000000
+configs --alter --topic orders --add-config min.cleanable.dirty.ratio=0.25
 topics --create --topic 007 --config cleanup.policy=delete,compact
 topics --create --topic true
 configs --alter --topic orders --add-config leader.replication.throttled.replicas=0:1
@@ -66,7 +67,14 @@ def there_and_back(apache: servers.Server, ours: servers.Server) -> None:
     for line in BY_HAND.splitlines():
         kavka(apache, line)
     first = kavka(apache, "export")
-    for part in ('"007":', "retention.ms: 30d", "default: [user]", "ip: ", "client-id: web", "pattern: literal"):
+    for part in (
+        '"007":',
+        "retention.ms: 30d",
+        "default: [user]",
+        "ip: ",
+        "client-id: web",
+        "pattern: literal",
+    ):
         assert part in first, first
     assert "No drift" in kavka(apache, "apply - --execute --prune", first)
     assert "has no password" in kavka(ours, "apply -", first, code=1)
@@ -92,7 +100,9 @@ def main() -> None:
         servers.Server("apache", extra_properties=SETTINGS) as apache,
         servers.Server("kavka", extra_properties=SETTINGS) as ours,
     ):
-        results.check("kavka apply", "from Apache Kafka to kavka and back", lambda: there_and_back(apache, ours))
+        results.check(
+            "kavka apply", "from Apache Kafka to kavka and back", lambda: there_and_back(apache, ours)
+        )
     results.finish()
 
 

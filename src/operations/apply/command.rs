@@ -145,28 +145,17 @@ async fn apply(call: &Call) -> ToolResult {
     call.flags.exclude("check", &["execute", "reset-passwords"])?;
     let mut files = Files::default();
     for path in call.flags.texts("files") {
-        files.add(
-            path,
-            &if path == "-" {
-                read_stdin()?
-            } else {
-                read_text(path)?
-            },
-        )?;
+        let text = if path == "-" {
+            read_stdin()
+        } else {
+            read_text(path)
+        };
+        files.add(path, &text?)?;
     }
     files.warnings.iter().for_each(|warning| call.out.warn(warning));
     let properties = call.client_properties()?;
     let cluster = call.cluster_with(&properties)?;
-    let named_user = call
-        .flags
-        .text("acting-user")?
-        .map(|name| name.trim_start_matches("User:").to_owned());
-    let wishes = Wishes {
-        prunes: call.flags.has("prune"),
-        resets_passwords: call.flags.has("reset-passwords"),
-        accepts_risky_acls: call.flags.has("accept-risky-acls"),
-        acting_user: named_user.or_else(|| user_of(&properties)),
-    };
+    let wishes = wishes(call, &properties)?;
     if wishes.prunes && files.wanted.claims.iter().all(|claim| claim.owns.is_empty()) {
         fail!("--prune removes only what the files own. Add a line such as `owns: [shop.*]`.");
     }
@@ -220,6 +209,19 @@ async fn apply(call: &Call) -> ToolResult {
             counted(count, "reason")
         ),
     }
+}
+
+fn wishes(call: &Call, properties: &Properties) -> ToolResult<Wishes> {
+    let named_user = call
+        .flags
+        .text("acting-user")?
+        .map(|name| name.trim_start_matches("User:").to_owned());
+    Ok(Wishes {
+        prunes: call.flags.has("prune"),
+        resets_passwords: call.flags.has("reset-passwords"),
+        accepts_risky_acls: call.flags.has("accept-risky-acls"),
+        acting_user: named_user.or_else(|| user_of(properties)),
+    })
 }
 
 /// Succeeds only when the cluster shows all the changes.

@@ -296,7 +296,7 @@ fn run_that_is_killed_after_each_change_is_finished_by_the_next() {
         response
     });
     let file = saved(&node, "shop.yaml", SHOP);
-    for done in ["deny:", "+ topic", "default log.retention.ms", "allow:", "+ user"] {
+    for done in ["deny:", "default log.retention.ms", "+ topic", "allow:", "+ user"] {
         expect(proxy, &format!("apply {file} --check"), 2, done);
         let run = RunningTool::start(proxy, &format!("apply {file} --execute"), b"");
         wait_until("a change is made", || is_holding.load(SeqCst));

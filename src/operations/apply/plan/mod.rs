@@ -46,10 +46,12 @@ pub(crate) enum Stage {
     Denies,
     /// A topic that gives up a config of its own must find the longer default in place.
     MilderDefaults,
-    /// Topics come before their ALLOW ACLs, so that no client creates them with other settings.
     Topics,
     /// A topic that is to keep its records must have its own config by now.
     StricterDefaults,
+    /// The rules for topics judge a new one by the defaults that it inherits. It comes before its ALLOW ACLs,
+    /// so that no client creates it with other settings.
+    NewTopics,
     Quotas,
     Allows,
     /// A user can log in only when its limits are in place, and until they are removed.

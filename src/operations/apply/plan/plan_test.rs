@@ -79,7 +79,7 @@ fn losses_go_by_the_values_in_force() {
 fn no_state_between_two_steps_deletes_or_opens_more() {
     let found = cluster("topics: {a: {configs: {retention.bytes: 9}}}\ndefaults: {log.retention.bytes: 1}");
     let wanted = "defaults: {log.retention.ms: 1d, log.retention.bytes: 9}\nusers: {u: {password-env: P}}\n\
-        topics: {a: {configs: {retention.ms: 7d}}}\nacls:\n- {allow: User:u, topic: a, operations: read}\n\
+        topics: {a: {configs: {retention.ms: 7d}}, b: {}}\nacls:\n- {allow: User:u, topic: a, operations: read}\n\
         - {deny: User:v, topic: a, operations: read}\n- {allow: User:me, topic: a, operations: all}";
     let plan = pruning(&found, wanted);
     let expected = [
@@ -89,6 +89,7 @@ fn no_state_between_two_steps_deletes_or_opens_more() {
         "~ topic a retention.bytes: 9 -> (not set)",
         "~ topic a retention.ms: (not set) -> 7d",
         "+ default log.retention.ms: (not set) -> 1d",
+        "+ topic b {}",
         "+ acl {allow: User:u, topic: a, operations: [read]}",
         "+ user u password for SCRAM-SHA-512",
     ];

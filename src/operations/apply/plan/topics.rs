@@ -31,7 +31,7 @@ impl Planner<'_> {
             .iter()
             .filter(|(name, _)| !found.state.topics.contains_key(*name))
         {
-            self.add(Stage::Topics, Change::CreateTopic(name.clone(), new.clone()));
+            self.add(Stage::NewTopics, Change::CreateTopic(name.clone(), new.clone()));
         }
         let mut harmed_by_defaults = Vec::new();
         for (name, old) in &found.state.topics {
