@@ -687,7 +687,11 @@ impl Injector<'_> {
     fn follow_up(&mut self, sequel: Sequel) {
         match sequel {
             Sequel::Mend(links) => self.world.network.mend(&links),
-            Sequel::FreeDisk(id) => self.world.machine(id).disk.set_capacity(None),
+            Sequel::FreeDisk(id) => {
+                let machine = self.world.machine(id);
+                machine.disk.set_capacity(None);
+                machine.was_full_ms = Some(now_ms());
+            }
             Sequel::SetClock(id) => self.world.machine(id).wall_offset_ms.store(0, Ordering::Relaxed),
             Sequel::PowerOn(id) => self.world.network.power_on(id),
             Sequel::KillIfStopping(id) => {

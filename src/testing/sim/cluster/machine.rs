@@ -41,6 +41,8 @@ pub struct Machine {
     pub sized_disk: Option<SizedDisk>,
     /// When its last node ended.
     pub ended_ms: i64,
+    /// When a fault that had filled its disk last ended.
+    pub was_full_ms: Option<i64>,
     /// True if the node has a reason to end with an error, such as a full disk.
     pub may_fail: bool,
     /// The errors with which its nodes have ended.
@@ -96,6 +98,7 @@ impl Machine {
             away_until_ms: 0,
             sized_disk: None,
             ended_ms: 0,
+            was_full_ms: None,
             may_fail: false,
             failures: Vec::new(),
             broken_dirs: BTreeMap::new(),

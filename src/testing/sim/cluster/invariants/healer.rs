@@ -321,8 +321,9 @@ impl HealerJudge {
         }
         for id in targets {
             let removed_ms = self.removals.get(&(name.clone(), id));
+            let cause_ms = self.last_cause_ms.max(machines[&id].was_full_ms.unwrap_or(0));
             assert!(
-                purpose != "fills" || removed_ms.is_none_or(|ms| *ms < self.last_cause_ms + REACTION_MS),
+                purpose != "fills" || removed_ms.is_none_or(|ms| *ms < cause_ms + REACTION_MS),
                 "the healer moves {name} back to broker {id} without a cause"
             );
         }

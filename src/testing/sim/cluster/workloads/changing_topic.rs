@@ -99,9 +99,13 @@ impl Workload for ChangingTopic {
         activities.spawn(world, "the last producer", keep_producing_to_all);
         world.run_for(500);
         let (before_ms, step_ms) = (WALL_CLOCK_START_MS + now_ms(), 300);
-        world.run_until_none("all has gone that must go", step_ms, |world| {
-            overdue_records(world, CHANGING.name, before_ms)
-        });
+        let overdue = |world: &World| overdue_records(world, CHANGING.name, before_ms);
+        // A cleaner that has found its disk full pauses for a minute.
+        let was_full_ms = world.machines.values().filter_map(|it| it.was_full_ms).max();
+        while was_full_ms.is_some_and(|ms| now_ms() < ms + 60_000) && overdue(world).is_some() {
+            world.run_for(step_ms);
+        }
+        world.run_until_none("all has gone that must go", step_ms, overdue);
         activities.finish(world);
         progress::await_equal_replicas(world);
     }
