@@ -297,6 +297,26 @@ fn full_disk_is_relieved_once_and_not_filled_again() {
 }
 
 #[test]
+fn replica_that_waits_for_its_deletion_calls_for_no_further_relief() {
+    let mut model = Model::new(4, 4, None);
+    model.refresh();
+    let (survey, mut watch) = (&mut model.survey, watch::Watch::default());
+    let mut is_full = |survey: &Survey| {
+        watch.observe(survey, ROUND, &Journal::default(), &BTreeSet::new());
+        watch.holds(&watch::Condition::DiskFull(0))
+    };
+    let disk = &mut survey.layout.brokers[0].disks[0];
+    (disk.other_bytes, disk.is_alone) = (72 * GIB, true);
+    survey.layout.partitions[0].replicas[0].bytes = GIB;
+    assert!(is_full(survey));
+    // The metadata is older than the broker's answer, and still names the replica.
+    let disk = &mut survey.layout.brokers[0].disks[0];
+    (disk.other_bytes, disk.replica_bytes) = (73 * GIB, 17 * GIB);
+    survey.layout.partitions[0].replicas[0].disk = None;
+    assert!(!is_full(survey));
+}
+
+#[test]
 fn disk_that_refuses_appends_gives_away_replicas_that_have_withdrawn() {
     let Survey { mut layout, .. } = Model::new(4, 4, None).survey;
     let (id, path) = (layout.brokers[0].id, layout.brokers[0].disks[0].path.clone());

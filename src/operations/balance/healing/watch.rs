@@ -149,12 +149,14 @@ impl Watch {
             let Some(before) = before else { continue };
             for old in before.all_replicas() {
                 let new = now.all_replicas().find(|it| it.broker == old.broker);
-                if new.is_some_and(|new| old.disk.zip(new.disk).is_none_or(|(old, new)| old == new)) {
-                    continue;
-                }
-                if self.previous.disk_of(old).is_some_and(is_full) {
+                // The broker may have removed its replica, although the survey's metadata still names it.
+                let has_left = new.is_none_or(|new| new.disk != old.disk);
+                if has_left && self.previous.disk_of(old).is_some_and(is_full) {
                     let shed = self.shed_bytes.entry(old.broker).or_default();
                     *shed = shed.saturating_add(old.bytes);
+                }
+                if new.is_some_and(|new| old.disk.zip(new.disk).is_none_or(|(old, new)| old == new)) {
+                    continue;
                 }
                 if !ours.contains(&now.name) && !before.adding.contains(&old.broker) {
                     has_person_moved = true;
