@@ -89,9 +89,9 @@ pub(super) async fn look_with_reports(cluster: &Cluster) -> ToolResult<(Layout, 
             Err(error) => silence = Err(error),
         }
     }
-    if let Some(report) = reports.values().next() {
-        layout.in_maintenance.clone_from(&report.in_maintenance);
-    }
+    // An older broker names none.
+    let in_maintenance = reports.values().flat_map(|it| it.in_maintenance.iter().copied());
+    layout.in_maintenance = Vec::from_iter(BTreeSet::from_iter(in_maintenance));
     heed_full_disks(&mut layout, &reports);
     Ok((layout, silence.map(|()| reports)))
 }

@@ -157,8 +157,6 @@ pub(super) struct Executor<'a, S> {
     met: Needs,
     last_writes: BTreeMap<Key, LastWrite>,
     pacer: Pacer,
-    /// What others have stored for single brokers. It comes before rates that we set for the whole cluster.
-    pub(super) rates_of_brokers: Configs,
     /// True once the user has turned out to lack the permission for throttles.
     is_unthrottled: bool,
     pub(super) tally: Tally,
@@ -173,7 +171,6 @@ impl<'a, S: Site> Executor<'a, S> {
             met: Needs::new(),
             last_writes: BTreeMap::new(),
             pacer: Pacer::default(),
-            rates_of_brokers: Configs::new(),
             is_unthrottled: false,
             tally: Tally::default(),
         }
@@ -182,6 +179,11 @@ impl<'a, S: Site> Executor<'a, S> {
     /// For a site whose reads never lag behind its writes.
     pub(super) fn forget_writes(&mut self) {
         self.last_writes.clear();
+    }
+
+    /// For a site that sets its rates for the whole cluster.
+    pub(super) fn heed_rates_of_brokers(&mut self, rates: Configs) {
+        self.pacer.rates_of_brokers.extend(rates);
     }
 
     /// The rate that the pacer finds right for our moves now.
@@ -203,12 +205,9 @@ impl<'a, S: Site> Executor<'a, S> {
                 .started
                 .insert(change.partition.clone(), change.after.clone());
         }
-        let (owners, too_low) = (
-            self.site.rate_owners(layout),
-            self.pacer.too_low(&self.rates_of_brokers),
-        );
+        let owners = self.site.rate_owners(layout);
         let needs = match rate {
-            Some(rate) => throttle::configs(layout, &self.journal, &owners, rate, &too_low),
+            Some(rate) => throttle::configs(layout, &self.journal, &owners, rate, &self.pacer.too_low),
             None => Needs::new(),
         };
         // This also saves the journal.

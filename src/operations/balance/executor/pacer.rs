@@ -94,8 +94,10 @@ pub(crate) struct Pacer {
     copies: BTreeMap<(TopicPartition, Throttle), Copying>,
     /// When a copy behind each throttle last got closer to its end. They may take turns.
     gained_at: BTreeMap<Throttle, Duration>,
-    /// The highest rate that the moves behind each throttle have needed.
-    needs: BTreeMap<Throttle, u64>,
+    /// What others have stored for single brokers. It comes before a rate that we set for the whole cluster.
+    pub(super) rates_of_brokers: Configs,
+    /// Those of these rates under which a running move would hardly end, or never.
+    pub(super) too_low: BTreeSet<Key>,
     stored_bytes: u64,
     lagging: BTreeSet<(TopicPartition, i32)>,
     /// The longest wait at any broker just before the moves began.
@@ -145,30 +147,34 @@ impl Pacer {
         rate
     }
 
-    /// Those of these rates of single brokers under which a move would hardly end, or never.
-    pub(super) fn too_low(&self, rates: &Configs) -> Vec<Key> {
-        let too_low = self.needs.iter().filter_map(|(throttle, need)| {
-            let key = match *throttle {
-                Throttle::Leader(id) => (Owner::Broker(id), LEADER_RATE.to_owned()),
-                Throttle::Follower(id) => (Owner::Broker(id), FOLLOWER_RATE.to_owned()),
-                Throttle::LogDirs(_) => return None,
-            };
-            let rate: u64 = rates.get(&key)?.as_ref()?.parse().ok()?;
-            (rate < *need).then_some(key)
-        });
-        too_low.collect()
-    }
-
-    fn note_needs(&mut self, seconds: f64) {
-        let traffic = self.step.traffic.iter();
-        let writes = traffic.map(|(throttle, it)| (*throttle, (2.0 * it.written as f64 / seconds) as u64));
-        let stalls = self.copies.iter().flat_map(|((_, target), copy)| {
-            [*target, Throttle::Leader(copy.leader)].map(|throttle| (throttle, copy.rate_min))
-        });
-        for (throttle, need) in writes.chain(stalls) {
-            let highest = self.needs.entry(throttle).or_default();
-            *highest = need.max(*highest);
+    /// Returns true if one more rate has turned out to be too low. A move is left without any throttle if both
+    /// of its brokers have such a rate. So that of its target is given up only if it cannot end otherwise.
+    fn find_too_low(&mut self, seconds: f64) -> bool {
+        let (earlier, mut has_found) = (std::mem::take(&mut self.too_low), false);
+        for ((_, target), copy) in &self.copies {
+            let Throttle::Follower(id) = *target else { continue };
+            let mut stalled_need = copy.rate_min;
+            for (throttle, broker, name, margin) in [
+                (Throttle::Leader(copy.leader), copy.leader, LEADER_RATE, 2.0),
+                (*target, id, FOLLOWER_RATE, 1.25),
+            ] {
+                let key = (Owner::Broker(broker), name.to_owned());
+                let written = self.step.traffic.get(&throttle).map_or(0, |it| it.written);
+                let need = stalled_need.max((margin * written as f64 / seconds) as u64);
+                let rate = self
+                    .rates_of_brokers
+                    .get(&key)
+                    .and_then(|it| it.as_ref()?.parse().ok());
+                let is_new = !earlier.contains(&key) && rate.is_some_and(|rate: u64| rate < need);
+                if is_new {
+                    (has_found, stalled_need) = (true, 0);
+                }
+                if is_new || earlier.contains(&key) {
+                    self.too_low.insert(key);
+                }
+            }
         }
+        has_found
     }
 
     fn watch_cluster(&mut self, layout: &Layout) {
@@ -250,7 +256,11 @@ impl Pacer {
 
     fn next_rate(&mut self, now: Duration, strain: Option<f64>, reports: &Reports) -> u64 {
         let seconds = (now - self.step.began).as_secs_f64();
-        self.note_needs(seconds);
+        if self.find_too_low(seconds) {
+            // Our rate has had no effect so far, and so may have risen far.
+            self.copies.values_mut().for_each(|copy| copy.rate_min = 0);
+            return FIRST_RATE;
+        }
         let busiest = |bytes: fn(&Traffic) -> u64| {
             let most = self.step.traffic.values().map(bytes).max();
             (most.unwrap_or(0) as f64 / seconds).min(RATE_MAX as f64) as u64

@@ -122,15 +122,32 @@ fn rate_of_a_broker_is_too_low_if_the_writes_or_a_stall_need_more() {
     let key = |id, name: &str| (Owner::Broker(id), name.to_owned());
     let keys = [key(0, LEADER_RATE), key(3, FOLLOWER_RATE)];
     let rates = Configs::from(keys.clone().map(|key| (key, Some((3 * MIB).to_string()))));
-    // The leader sends each write three times. In the last case nothing arrives.
-    for (written, copied, expected) in [(0, 3, &keys[..0]), (1, 2, &keys[..1]), (0, 0, &keys[..])] {
-        let mut pacer = Pacer::default();
-        for second in 0..30 {
+    // The leader sends each write three times. A move that gets nothing frees one side after the other.
+    for (written, copied, seconds, sides) in [
+        (0, 3, 60, 0),
+        (2, 3, 60, 1),
+        (3, 3, 9, 2),
+        (0, 0, 30, 1),
+        (0, 0, 60, 2),
+    ] {
+        let mut pacer = Pacer {
+            rates_of_brokers: rates.clone(),
+            ..Pacer::default()
+        };
+        let mut was_free = false;
+        for second in 0..seconds {
             let layout = MODEL.layout((1000 + written * second) * MIB, copied * second * MIB, 0);
             let (running, now) = (Vec::from_iter(&layout.partitions), Duration::from_secs(second));
-            pacer.rate(now, &layout, &running, &MODEL.reports(100, true));
+            let rate = pacer.rate(now, &layout, &running, &MODEL.reports(100, true));
+            let is_free = !pacer.too_low.is_empty();
+            assert!(is_free == was_free || rate == FIRST_RATE);
+            was_free = is_free;
         }
-        assert_eq!(pacer.too_low(&rates), expected);
+        assert_eq!(
+            Vec::from_iter(pacer.too_low),
+            keys[..sides],
+            "{written} {copied} {seconds}"
+        );
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) fn configs(
     journal: &Journal,
     owners: &[Owner],
     bytes_per_second: u64,
-    too_low: &[Key],
+    too_low: &BTreeSet<Key>,
 ) -> Needs {
     let mut configs = Needs::new();
     // Each moving partition lists its old replicas as throttled leaders, and its new ones as followers.

@@ -219,13 +219,11 @@ impl Term<'_> {
         executor.revert(layout, &decision.cancelling).await?;
         // A cancellation that is refused is tried again, and is no reason to give up a plan.
         executor.tally.refusals.clear();
+        if !executor.journal.started.is_empty() {
+            executor.heed_rates_of_brokers(site.rates_of_brokers(layout).await);
+        }
         let rate = executor.adapt_rate(self.decider.now(), layout, &survey.reports);
         let starting = Vec::from_iter(&decision.starting);
-        if !executor.journal.started.is_empty() {
-            executor
-                .rates_of_brokers
-                .extend(site.rates_of_brokers(layout).await);
-        }
         // A topic whose configs cannot be changed must not stop all healing. If the journal could not be
         // written, no move starts.
         executor.prepare(layout, &starting, Some(rate)).await?;
