@@ -1,5 +1,6 @@
 //! The flags and the course of `kavka export` and `kavka apply`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, Command, ValueHint};
@@ -9,11 +10,14 @@ use crate::description::{
     Claim, Description, EVERYTHING, PasswordSource, Section, acl_name, is_internal, quota_name,
 };
 use crate::executor::{Passwords, execute};
+use crate::files::values::Scope;
 use crate::files::{Files, writer};
 use crate::plan::{Change, Plan, Wishes, plan, report};
-use crate::survey::survey;
+use crate::survey::{Found, survey};
 use kavka_cluster_client::{Cluster, Properties};
+use kavka_concepts::ConfigResource;
 use kavka_copying::sentences::{naming, some_of};
+use kavka_io::escapes::with_escapes;
 use kavka_security::sasl::jaas;
 use kavka_shell::connection::broker_flags;
 use kavka_shell::files::{read_stdin, read_text};
@@ -81,7 +85,7 @@ fn apply_flags(command: Command) -> Command {
         switch("reset-passwords", "Also sets the passwords of users who exist."),
         switch(
             "accept-risky-acls",
-            "Allows ACL changes that could shut you out, or open a resource to all.",
+            "Allows changes that could shut out you or the nodes, or open a resource to all.",
         ),
         value(
             "acting-user",
@@ -105,11 +109,18 @@ async fn export(call: &Call) -> ToolResult {
         except: Vec::new(),
         sections,
     }];
-    let scope = Description {
+    let mut scope = Description {
         claims,
         ..Description::default()
     };
     let found = survey(&call.cluster()?, &scope).await?;
+    // An empty section would prune the ACLs of another cluster.
+    if found.lacks_authorizer {
+        scope
+            .claims
+            .iter_mut()
+            .for_each(|claim| claim.sections.retain(|it| *it != Section::Acls));
+    }
     let (mut state, mut copies) = (found.state, found.copies);
     copies.retain(|name| scope.owns(Section::Topics, name));
     state
@@ -135,7 +146,7 @@ async fn export(call: &Call) -> ToolResult {
     ];
     for omission in omissions.into_iter().flatten() {
         call.out.warn(&omission);
-        say!(call, "# {omission}");
+        say!(call, "# {}", with_escapes(&omission, &[]));
     }
     call.out.print(&writer::yaml(&state));
     Ok(())
@@ -159,14 +170,11 @@ async fn apply(call: &Call) -> ToolResult {
     if wishes.prunes && files.wanted.claims.iter().all(|claim| claim.owns.is_empty()) {
         fail!("--prune removes only what the files own. Add a line such as `owns: [shop.*]`.");
     }
-    let found = survey(&cluster, &files.wanted).await?;
-    if let Some(doubt) = files
-        .doubts
-        .iter()
-        .find(|it| !found.vouches_for(it.scope, &it.key, &it.value))
-    {
-        fail!("{}", doubt.message);
+    let mut found = survey(&cluster, &files.wanted).await?;
+    if !call.flags.has("check") {
+        found.ask_each_broker(&cluster).await;
     }
+    refuse_configs(&cluster, &files, &found).await?;
     let plan = plan(&files.wanted, &found, &wishes);
     match call.out.is_json() {
         true => call.out.json(&report::json(&plan)),
@@ -211,6 +219,34 @@ async fn apply(call: &Call) -> ToolResult {
     }
 }
 
+/// Refuses the configs of which only the cluster can tell that they are mistakes.
+async fn refuse_configs(cluster: &Cluster, files: &Files, found: &Found) -> ToolResult {
+    let mut doubts = files.doubts.iter();
+    if let Some(doubt) = doubts.find(|it| !found.vouches_for(it.scope, &it.key, &it.value)) {
+        fail!("{}", doubt.message);
+    }
+    // A broker calls each key read-only that it does not know, or that has the prefix of a listener.
+    let is_new = |key: &str| {
+        files.wanted.defaults.contains_key(key)
+            && !found.state.defaults.contains_key(key)
+            && Scope::Cluster
+                .definition(key)
+                .is_some_and(|it| it.name == key && !it.is_internal)
+    };
+    let has_new = files.wanted.defaults.keys().any(|key| is_new(key));
+    if let Some(broker) = cluster.last_listed_nodes().first().filter(|_| has_new)
+        && let Ok(entries) = cluster.configs_of(&ConfigResource::broker(broker.id)).await
+        && let Some(entry) = entries.iter().find(|it| it.read_only && is_new(it.name.as_str()))
+    {
+        let key = entry.name.as_str();
+        fail!(
+            "{}: Only a node's own file can set {key}.",
+            files.place_of(&format!("default {key}"))
+        );
+    }
+    Ok(())
+}
+
 fn wishes(call: &Call, properties: &Properties) -> ToolResult<Wishes> {
     let named_user = call
         .flags
@@ -234,20 +270,24 @@ async fn carry_out(cluster: &Cluster, files: &Files, steps: &Plan, mut wishes: W
         );
     }
     wishes.resets_passwords = false;
-    let began = Instant::now();
+    let (began, taken) = (Instant::now(), BTreeSet::from_iter(report::steps(steps)));
     loop {
-        let left = report::steps(&plan(
-            &files.wanted,
-            &survey(cluster, &files.wanted).await?,
-            &wishes,
-        ));
+        let rest = plan(&files.wanted, &survey(cluster, &files.wanted).await?, &wishes);
+        let mut left = report::steps(&rest);
+        // A client may have created a topic meanwhile, with other numbers.
+        left.extend(
+            rest.obstacles
+                .into_iter()
+                .filter(|it| !steps.obstacles.contains(it)),
+        );
         if left.is_empty() {
             return Ok(());
         }
-        if began.elapsed() > cluster.settings().call_timeout {
+        // Waiting helps only with a step of ours that the broker does not show yet.
+        if !left.iter().any(|it| taken.contains(it)) || began.elapsed() > cluster.settings().call_timeout {
             fail!(
                 "The cluster took the changes, but still differs: {}. Run this again.",
-                some_of(left)
+                some_of(left).trim_end_matches('.')
             );
         }
         sleep(VERIFY_PAUSE).await;
@@ -285,7 +325,7 @@ fn passwords(files: &Files, plan: &Plan) -> ToolResult<Passwords> {
         };
         fail!(
             "{}: The password of {name} is missing: {cause}. Nothing was changed.",
-            files.place_of_user(name)
+            files.place_of(&format!("user {name}"))
         );
     }
     Ok(passwords)

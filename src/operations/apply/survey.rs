@@ -2,8 +2,11 @@
 //! because a broker leaves out what is hidden without a sign.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
+use tokio::time::timeout;
 
 use crate::description::{
     Description, EVERYTHING, SELF_SET, Section, Topic, User, acl_name, is_internal, is_on,
@@ -13,21 +16,22 @@ use crate::plan::losses::Inherited;
 use kavka_cluster_client::admin::acls::ALL_ACLS;
 use kavka_cluster_client::admin::configs::ConfigEntry;
 use kavka_cluster_client::admin::quotas::QuotaMatch;
-use kavka_cluster_client::{Cluster, ClusterError, Partition, overlapped};
+use kavka_cluster_client::{Cluster, ClusterError, Partition, Route, overlapped};
 use kavka_concepts::client_quotas::{CLIENT_ID, IP, USER};
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_config::describe::ConfigSource;
 use kavka_copying::acls::guards::may_allow_everyone;
-use kavka_copying::acls::rules::denies;
 use kavka_copying::configs::{TOPICS_AT_ONCE, Values, is_marked};
 use kavka_copying::sentences::some_of;
 use kavka_protocol::ErrorCode;
-use kavka_security::acl::{AclOperation, ResourceType, codes};
+use kavka_security::acl::{ResourceType, codes};
 use kavka_security::sasl::scram::MIN_ITERATIONS;
 use kavka_shell::{ToolError, ToolResult, fail};
 
 /// No ACL names a topic with this ending, so whoever may describe it has a permission for its whole prefix.
 const PROBE: &str = "any-topic.kavka-apply";
+/// A broker that is silent for so long is not the one to read from.
+const CHOICE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Found {
@@ -36,7 +40,8 @@ pub(crate) struct Found {
     pub copies: BTreeSet<String>,
     /// The defaults whose values the cluster does not show.
     pub hidden_defaults: BTreeSet<String>,
-    pub inherited: Inherited,
+    /// It has one entry for each broker that was asked.
+    pub inherited: Vec<Inherited>,
     /// Each config that the cluster has described, whether it is set or not.
     pub known_keys: BTreeSet<(Scope, String)>,
     pub lacks_authorizer: bool,
@@ -45,6 +50,7 @@ pub(crate) struct Found {
 }
 
 pub(crate) async fn survey(cluster: &Cluster, wanted: &Description) -> ToolResult<Found> {
+    prefer_newest_broker(cluster).await?;
     let mut found = Found::default();
     // ACLs also show hidden topics and other teams, so they are read whenever the user may.
     match cluster.describe_acls(ALL_ACLS).await {
@@ -65,7 +71,9 @@ pub(crate) async fn survey(cluster: &Cluster, wanted: &Description) -> ToolResul
     // The same goes for the defaults, which show the protected topics.
     match cluster.configs_of(&ConfigResource::broker_default()).await {
         Ok(entries) => found.state.defaults = found.set_values(Scope::Cluster, &entries),
-        Err(error) if wanted.has(Section::Defaults) => return Err(unreadable("defaults", &error)),
+        Err(error) if wanted.has(Section::Defaults) || error.code().is_retriable() => {
+            return Err(unreadable("defaults", &error));
+        }
         Err(_) => {}
     }
     if wanted.has(Section::Topics) || wanted.has(Section::Defaults) {
@@ -84,6 +92,20 @@ pub(crate) async fn survey(cluster: &Cluster, wanted: &Description) -> ToolResul
             .map_err(|error| unreadable("users", &error))?;
     }
     Ok(found)
+}
+
+/// Each broker answers from its own metadata, which may lag, and that of a fenced one by any time.
+async fn prefer_newest_broker(cluster: &Cluster) -> Result<(), ClusterError> {
+    let asked = cluster.nodes().await?.into_iter().map(|node| async move {
+        let answer = timeout(CHOICE_TIMEOUT, cluster.api_versions(Route::Node(node.id))).await;
+        // The epoch of the features is the offset of the broker's metadata.
+        Some((answer.ok()?.ok()?.finalized_features_epoch, node.address))
+    });
+    let answers = join_all(asked).await.into_iter().flatten();
+    if let Some((_, address)) = answers.max_by_key(|(offset, _)| *offset) {
+        cluster.prefer(address);
+    }
+    Ok(())
 }
 
 fn unreadable(what: &str, error: &ClusterError) -> ToolError {
@@ -106,6 +128,25 @@ impl Found {
             Scope::Topic => self.state.topics.values().any(|topic| has_it(&topic.configs)),
             Scope::Cluster => has_it(&self.state.defaults),
         }
+    }
+
+    /// Brokers can differ in what a topic inherits. Of one that does not answer nothing is known, which
+    /// counts as the worst.
+    pub async fn ask_each_broker(&mut self, cluster: &Cluster) {
+        let nodes = cluster.last_listed_nodes();
+        let name = self.state.topics.keys().next_back().filter(|_| nodes.len() > 1);
+        let (Some(name), Some(known)) = (name, self.inherited.first()) else {
+            return;
+        };
+        let topic = &ConfigResource::topic(name);
+        let asked = nodes.into_iter().map(|node| async move {
+            let entries = cluster.only_at(node.address).configs_of(topic).await.ok()?;
+            let mut inherited = known.clone();
+            inherited.learn(&entries);
+            Some(inherited)
+        });
+        let answers = join_all(asked).await;
+        self.inherited = answers.into_iter().map(Option::unwrap_or_default).collect();
     }
 
     /// The values that somebody has set at this scope.
@@ -145,23 +186,24 @@ impl Found {
         let owned = wanted
             .claims_on(Section::Topics)
             .flat_map(|claim| claim.owns.iter().cloned());
-        let denials = self
-            .state
-            .acls
-            .iter()
-            .filter(|it| is_on(it, ResourceType::Topic) && denies(it, AclOperation::Describe));
+        // Not only a DENY hides a topic. Where a topic without ACLs is open to all, any ACL does.
+        let guards = self.state.acls.iter().filter(|it| is_on(it, ResourceType::Topic));
         let unseen = (wanted
             .topics
             .keys()
             .cloned()
             .chain(owned)
-            .chain(denials.map(acl_name)))
+            .chain(guards.map(acl_name)))
         .chain([EVERYTHING.to_owned()])
         .filter(|name| is_needed(name) && !topics.contains_key(name));
         refuse_hidden(cluster, unseen.collect()).await?;
 
         // A partition that moves has its old and its new replicas. Not every user may ask which are which.
-        let moves = cluster.list_reassignments().await.unwrap_or_default();
+        let moves = match cluster.list_reassignments().await {
+            Err(error) if error.code().is_retriable() => return Err(unreadable("reassignments", &error)),
+            moves => moves.unwrap_or_default(),
+        };
+        let mut inherited = Inherited::default();
         let resources = Vec::from_iter(topics.keys().map(|name| ConfigResource::topic(name)));
         let calls = resources
             .chunks(TOPICS_AT_ONCE)
@@ -195,12 +237,13 @@ impl Found {
                         .and_then(|it| it.try_into().ok()),
                     configs: self.set_values(Scope::Topic, &entries),
                 };
-                self.inherited.learn(&entries);
+                inherited.learn(&entries);
                 self.copies
                     .extend(is_marked(&topic.configs).then(|| name.to_owned()));
                 self.state.topics.insert(name.to_owned(), topic);
             }
         }
+        self.inherited = vec![inherited];
         Ok(())
     }
 

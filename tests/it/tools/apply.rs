@@ -1,13 +1,19 @@
 //! `kavka export` and `kavka apply` against a node.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::{CreateTopicsRequest, MetadataRequest, TopicName};
+use kafka_protocol::protocol::StrBytes;
 use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
 use kavka_protocol::ApiKey;
 
+use crate::support::client::Client;
+use crate::support::cluster::Cluster;
 use crate::support::node::{Node, wait_until};
 use crate::support::ports::Port;
 use crate::support::tool::RunningTool;
@@ -145,6 +151,11 @@ fn plan_is_carried_out_and_drift_is_found() {
             "topics: {new: {configs: {retention: 1d}}}",
             1,
             "other.yaml:1: The config \"retention\" is unknown",
+        ),
+        (
+            "topics: {new: {}}\ndefaults: {log.retention.hours: 999}",
+            1,
+            "other.yaml:2: Only a node's own file",
         ),
         ("users: {bob: {}}", 1, "has no password"),
         (
@@ -307,6 +318,83 @@ fn run_that_is_killed_after_each_change_is_finished_by_the_next() {
         });
     }
     expect(proxy, &format!("apply {file} --check"), 0, "No drift");
+}
+
+#[test]
+fn topic_that_an_allow_for_another_user_hides_is_noticed() {
+    let node = Node::start(&[AUTHORIZER[0], ("allow.everyone.if.no.acl.found", "true")]);
+    let text = "topics: {secret: {}}\nacls: [{allow: User:other, topic: secret, operations: read}]";
+    let file = saved(&node, "secret.yaml", text);
+    tool::run(node.address(), &format!("apply {file} --execute"));
+    wait_until("the ACL holds", || tool::run(node.address(), "export").code == 1);
+    expect(node.address(), "export", 1, "may not describe the topics secret");
+}
+
+/// Makes a broker seem not to know the topic `late`, for as long as `lags` is true.
+fn lagging(lags: impl Fn(&Bytes) -> bool) -> impl Fn(Bytes, Bytes) -> Bytes {
+    move |request, response| match lags(&request) {
+        true => front::rewrite::<MetadataRequest>(request, response, |_, metadata| {
+            metadata
+                .topics
+                .retain(|it| it.name.as_ref().is_none_or(|name| name.as_str() != "late"));
+        }),
+        false => response,
+    }
+}
+
+#[test]
+fn bootstrap_server_with_old_metadata_is_not_believed() {
+    let (node, listener) = (Node::start(&[]), TcpListener::bind("127.0.0.1:0").unwrap());
+    let stale = listener.local_addr().unwrap();
+    front::serve_proxy(listener, &node, lagging(|_| true));
+    expect(node.address(), "topics --create --topic late", 0, "");
+    // Without an authorizer, nothing is known of the ACLs.
+    assert!(!expect(stale, "export", 0, "late:").contains("acls:"));
+}
+
+#[test]
+fn topic_that_another_creates_meanwhile_is_no_success() {
+    let has_created = AtomicBool::new(false);
+    let lags = move |request: &Bytes| {
+        let creates = request.starts_with(&ApiKey::CreateTopics.code().to_be_bytes());
+        !has_created.fetch_or(creates, SeqCst)
+    };
+    let (node, proxy) = front::node_behind_proxy(&[], lagging(lags));
+    let topic = CreatableTopic::default().with_name(TopicName(StrBytes::from_static_str("late")));
+    let topics = vec![topic.with_num_partitions(2).with_replication_factor(1)];
+    let mut client = Client::connect(node.address());
+    client.call(7, &CreateTopicsRequest::default().with_topics(topics));
+    let file = saved(&node, "late.yaml", "topics: {late: {partitions: 1}}");
+    expect(
+        proxy,
+        &format!("apply {file} --execute"),
+        1,
+        "still differs: late has 2 partitions",
+    );
+}
+
+#[test]
+fn retention_of_each_broker_counts() {
+    let mut cluster = Cluster::of_combined_nodes(2, &[]);
+    let node = cluster.node(1);
+    let run = |line: &str, code, words: &str| expect(node.address(), line, code, words);
+    run("topics --create --topic a --config retention.bytes=9", 0, "");
+    run(
+        "configs --alter --broker 1 --add-config log.retention.bytes=1",
+        0,
+        "",
+    );
+    run(
+        "configs --alter --broker 2 --add-config log.retention.ms=-1",
+        0,
+        "",
+    );
+    let file = saved(node, "a.yaml", "topics: {a: {configs: {retention.ms: 30d}}}");
+    run(
+        &format!("apply {file} --execute"),
+        1,
+        "retention.bytes and retention.ms of a",
+    );
 }
 
 /// Creates the topics with four ACLs each, exports and checks them, and prunes them. Each answer comes

@@ -1,6 +1,7 @@
 //! Reads the parts of a file that let somebody in: ACLs, their short form for applications, and users.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use super::reader::number;
 use super::yaml::{Node, Reading};
@@ -153,6 +154,10 @@ pub(crate) fn application(user: &str, node: &Node) -> Reading<Entries> {
     keys.dedup();
     let (fields, mut entries) = (node.fields(&keys)?, Entries::new());
     check_user_name(user, node)?;
+    let (principal, host) = (
+        Arc::<str>::from(format!("User:{user}")),
+        Arc::<str>::from(EVERYTHING),
+    );
     if fields.contains_key("consume") && !fields.contains_key("groups") && !fields.contains_key("streams") {
         return node.refuse("A consumer needs a group. Add `groups`, or `groups: []` if it uses none.");
     }
@@ -174,8 +179,8 @@ pub(crate) fn application(user: &str, node: &Node) -> Reading<Entries> {
                 resource_type: kind as i8,
                 resource_name: name.into(),
                 pattern_type,
-                principal: format!("User:{user}").into(),
-                host: EVERYTHING.into(),
+                principal: Arc::clone(&principal),
+                host: Arc::clone(&host),
                 operation: *operation as i8,
                 permission_type: codes::ALLOW,
             }));
@@ -193,7 +198,6 @@ fn check_user_name(name: &str, node: &Node) -> Reading {
 
 /// The path of a password's file begins at `folder`.
 pub(crate) fn user(name: &str, node: &Node, folder: &Path) -> Reading<User> {
-    check_user_name(name, node)?;
     let fields = node.fields(&["password-env", "password-file", "mechanisms", "iterations"])?;
     let password = match (fields.get("password-env"), fields.get("password-file")) {
         (Some(name), None) => Some(PasswordSource::Variable(name.text()?.to_owned())),
@@ -201,6 +205,10 @@ pub(crate) fn user(name: &str, node: &Node, folder: &Path) -> Reading<User> {
         (None, None) => None,
         _ => return node.refuse("A user has either password-env or password-file."),
     };
+    // An export has no passwords, and must list such a user if the cluster has one.
+    if password.is_some() {
+        check_user_name(name, node)?;
+    }
     let mut mechanisms = vec![ScramMechanism::Sha512];
     if let Some(node) = fields.get("mechanisms") {
         let named = names(node)?;

@@ -32,6 +32,7 @@ fn what_is_written_reads_back_the_same() {
         "é\n\u{202e}",
         "a:",
         "-",
+        "User:a",
     ];
     let mut text =
         "owns: '*'\ndefaults: {log.retention.ms: 90061, log.cleanup.policy: ''}\ntopics:\n".to_owned();
@@ -48,6 +49,7 @@ fn what_is_written_reads_back_the_same() {
             .map(|name| format!("  {name}: {{iterations: 8192}}\n")),
     );
     text += "quotas:\n- {default: [user, client-id], request_percentage: 0.5}\n";
+    text += "- {ip: localhost, connection_creation_rate: 1}\n";
     text.extend(
         names
             .iter()
@@ -63,7 +65,7 @@ fn what_is_written_reads_back_the_same() {
     let wanted = read(&[&text]).unwrap().wanted;
     assert_eq!(
         (wanted.topics.len(), wanted.users.len(), wanted.acls.len()),
-        (5, 14, 28)
+        (5, 15, 30)
     );
     let written = writer::yaml(&wanted);
     assert_eq!(read(&[&written]).unwrap().wanted, wanted, "{written}");
@@ -128,6 +130,13 @@ fn mistakes_are_refused_with_file_line_and_cause() {
             "User:shop",
         ),
         ("applications:\n  a: {consume: b}\n", 2, "needs a group"),
+        ("except: a,b\ntopics:\n", 1, "as a list"),
+        ("except:\n  a\n  b\ntopics:\n", 1, "as a list"),
+        (
+            &format!("users: {{a: {{password-env: {}}}}}", "a".repeat(40_000)),
+            1,
+            "too long",
+        ),
         ("topics: &a\n  b: *a\n", 2, "own anchor"),
         (&format!("a0: &a0 x\n{bomb}"), 8, "too large"),
     ] {

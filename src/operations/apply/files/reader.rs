@@ -37,6 +37,8 @@ const QUOTAS: [&str; 5] = [
     CONTROLLER_MUTATION_RATE,
     CONNECTION_CREATION_RATE,
 ];
+/// A few lines of `applications` can stand for any number of ACLs.
+const ACLS_MAX: usize = 1_000_000;
 
 #[derive(Default)]
 pub(crate) struct Files {
@@ -72,10 +74,8 @@ impl Files {
             .map_err(located)
     }
 
-    pub fn place_of_user(&self, name: &str) -> &str {
-        self.places
-            .get(&format!("user {name}"))
-            .map_or("", String::as_str)
+    pub fn place_of(&self, title: &str) -> &str {
+        self.places.get(title).map_or("", String::as_str)
     }
 
     fn document(&mut self, root: &Node) -> Reading {
@@ -96,12 +96,12 @@ impl Files {
                 "quotas" => node.list()?.iter().try_for_each(|it| self.quota(it))?,
                 "acls" => {
                     for item in node.list()? {
-                        self.add_acls(item, access::acls(item)?);
+                        self.add_acls(item, access::acls(item)?)?;
                     }
                 }
                 _ => {
                     for (name, item) in node.entries()? {
-                        self.add_acls(item, access::application(name, item)?);
+                        self.add_acls(item, access::application(name, item)?)?;
                     }
                 }
             }
@@ -134,7 +134,10 @@ impl Files {
         Ok(())
     }
 
-    fn add_acls(&mut self, node: &Node, acls: access::Entries) {
+    fn add_acls(&mut self, node: &Node, acls: access::Entries) -> Reading {
+        if self.wanted.acls.len() + acls.len() > ACLS_MAX {
+            return node.refuse(format!("The files have more than {ACLS_MAX} ACLs."));
+        }
         for mistake in acls.iter().flat_map(|acl| acl.mistakes()) {
             let warning = format!("{}:{}: {mistake}", self.path, node.line);
             if self.warnings.last() != Some(&warning) {
@@ -142,6 +145,7 @@ impl Files {
             }
         }
         self.wanted.acls.extend(acls);
+        Ok(())
     }
 
     fn defaults(&mut self, node: &Node) -> Reading {
@@ -234,7 +238,9 @@ impl Files {
         for (&key, &node) in fields.iter().filter(|(key, _)| **key != "default") {
             let text = node.text()?;
             if ENTITY_TYPES.contains(&key) {
-                if text.is_empty() || (key == IP && text.parse::<IpAddr>().is_err()) {
+                // Apache Kafka also stores the name of a host.
+                let is_address = text.parse::<IpAddr>().is_ok() || text.starts_with(char::is_alphabetic);
+                if text.is_empty() || (key == IP && !is_address) {
                     return node.refuse(format!("This is no {key}."));
                 }
                 entity.insert(key.to_owned(), Some(text.to_owned()));
@@ -280,5 +286,13 @@ pub(crate) fn number<T: FromStr + PartialOrd + Display>(node: &Node, min: T, max
 }
 
 fn owned_names(node: &Node) -> Reading<Vec<String>> {
-    Ok(access::names(node)?.into_iter().map(str::to_owned).collect())
+    let names = access::names(node)?;
+    // A list without its brackets would be one name that matches nothing, so `except` would spare nothing.
+    match names
+        .iter()
+        .any(|it| it.contains([',', ' ']) && !it.contains('='))
+    {
+        true => node.refuse("Write several names as a list, such as [orders, shop.*]."),
+        false => Ok(names.into_iter().map(str::to_owned).collect()),
+    }
 }

@@ -12,8 +12,10 @@ use kavka_io::escapes::is_hidden;
 use kavka_shell::client_keys::CURLY_QUOTES;
 
 const DEPTH_MAX: usize = 16;
-/// This bounds a file as it would be with each alias written out. A node counts as its text and `NODE_BYTES`.
-const BYTES_MAX: usize = 256 << 20;
+/// Aliases may add so much to a file, if each is written out. A node counts as its text and `NODE_BYTES`.
+const ALIAS_BYTES_MAX: usize = 64 << 20;
+/// No request takes a longer string.
+const TEXT_BYTES_MAX: usize = i16::MAX as usize;
 const NODE_BYTES: usize = 32;
 const MERGE_KEY: &str = "<<";
 
@@ -160,7 +162,9 @@ impl Builder<'_> {
         self.bytes += NODE_BYTES;
         let (value, anchor) = match event {
             _ if depth > DEPTH_MAX => return refuse(line, "The values are nested too deeply."),
-            _ if self.bytes > BYTES_MAX => return refuse(line, "The file is too large, with its aliases."),
+            _ if self.bytes > ALIAS_BYTES_MAX + NODE_BYTES * self.text.len() => {
+                return refuse(line, "The file is too large, with its aliases.");
+            }
             Event::Scalar(text, style, anchor, None) => {
                 self.bytes += text.len();
                 (scalar(text, style, line)?, anchor)
@@ -220,6 +224,7 @@ impl Builder<'_> {
 
 fn scalar(text: String, style: TScalarStyle, line: usize) -> Reading<Value> {
     match text.as_str() {
+        _ if text.len() > TEXT_BYTES_MAX => refuse(line, "The value is too long."),
         _ if style != TScalarStyle::Plain => Ok(Value::Text(text)),
         "" | "~" | "null" | "Null" | "NULL" => Ok(Value::Nothing),
         _ if text.contains(CURLY_QUOTES) => refuse(line, "Replace the curly quotes by straight ones."),

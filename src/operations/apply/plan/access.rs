@@ -6,31 +6,34 @@ use std::collections::BTreeSet;
 use super::{Change, Planner, Stage, edits};
 use crate::description::{EVERYTHING, Section, acl_name, is_on, quota_name};
 use crate::files::writer::quoted;
-use kavka_config::protected_topics::covers;
 use kavka_copying::acls::resource_of;
-use kavka_copying::acls::rules::{allows, denies, is_wide};
+use kavka_copying::acls::rules::{allows, denies};
 use kavka_copying::configs::Values;
 use kavka_copying::sentences::some_of;
 use kavka_security::acl::{AccessControlEntry, AclOperation, ResourceType, codes};
 use kavka_security::sasl::scram::ScramMechanism;
 
+const EVERYBODY: &str = "User:*";
+
+/// True if the ACL lets a node replicate and reach the controller.
+fn serves_nodes(acl: &AccessControlEntry) -> bool {
+    let operations = [codes::ALL_OPERATIONS, AclOperation::ClusterAction as i8];
+    allows(acl) && is_on(acl, ResourceType::Cluster) && operations.contains(&acl.operation)
+}
+
 impl Planner<'_> {
     pub(super) fn access(&mut self) {
-        let is_of_node =
-            |acl: &&AccessControlEntry| allows(acl) && acl.operation == AclOperation::ClusterAction as i8;
-        let found = self.found;
-        let nodes = BTreeSet::from_iter(
-            found
-                .state
-                .acls
-                .iter()
-                .filter(is_of_node)
-                .map(|acl| &*acl.principal),
-        );
+        let (found, is_careful) = (self.found, !self.wishes.accepts_risky_acls);
+        let of_nodes = found
+            .state
+            .acls
+            .iter()
+            .filter(|acl| is_careful && serves_nodes(acl));
+        let nodes = BTreeSet::from_iter(of_nodes.map(|acl| &*acl.principal));
         self.acls(&nodes);
         self.users(&nodes);
         self.quotas();
-        let takes_away = [Stage::PrunedUsers, Stage::PrunedAcls]
+        let takes_away = [Stage::PrunedUsers, Stage::PrunedAcls, Stage::PrunedQuotas]
             .iter()
             .any(|it| self.plan.stages.contains_key(it));
         if takes_away || self.wishes.resets_passwords {
@@ -46,16 +49,25 @@ impl Planner<'_> {
         }
     }
 
-    /// True if what belongs to this principal is not pruned.
+    /// True if what belongs to this principal stays as it is. Any administrator looks like a node, so that
+    /// case counts as drift.
     fn spares(&mut self, principal: &str, nodes: &BTreeSet<&str>) -> bool {
-        let reason = match principal {
-            _ if self.is_acting(principal) => "runs this command",
-            _ if nodes.contains(principal) => "has ClusterAction, as the nodes do",
-            _ => return false,
-        };
-        self.plan
-            .spared
-            .insert(format!("what belongs to {principal}, who {reason}"));
+        if self.is_acting(principal) {
+            self.plan
+                .spared
+                .insert(format!("what belongs to {principal}, who runs this command"));
+            return true;
+        }
+        if !nodes.contains(principal) {
+            return false;
+        }
+        let obstacle = format!(
+            "{principal} has ClusterAction, so it may be the login of the nodes, and keeps its ACLs and its \
+             password. If you are sure of the change, add --accept-risky-acls."
+        );
+        if !self.plan.obstacles.contains(&obstacle) {
+            self.plan.obstacles.push(obstacle);
+        }
         true
     }
 
@@ -65,12 +77,17 @@ impl Planner<'_> {
             let obstacle = "The cluster has no authorizer, so it takes no ACLs. Set authorizer.class.name.";
             return self.plan.obstacles.push(obstacle.to_owned());
         }
+        let is_open =
+            found.may_allow_everyone && !found.state.acls.iter().any(|it| is_on(it, ResourceType::Cluster));
+        let mut midway = Vec::from_iter(&found.state.acls);
         for acl in wanted.acls.difference(&found.state.acls) {
+            let is_of_node = is_open && serves_nodes(acl) && &*acl.principal != EVERYBODY;
             let stage = match allows(acl) {
-                true if self.is_acting(&acl.principal) => Stage::OwnAllows,
+                true if is_of_node || self.is_acting(&acl.principal) => Stage::OwnAllows,
                 true => Stage::Allows,
                 false => Stage::Denies,
             };
+            midway.extend((stage != Stage::Allows).then_some(acl));
             self.add(stage, Change::AddAcl(acl.clone()));
         }
         let mut extras = BTreeSet::new();
@@ -89,7 +106,7 @@ impl Planner<'_> {
         let is_kept = |acl: &&AccessControlEntry| !self.wishes.prunes || !extras.contains(*acl);
         let after = Vec::from_iter(wanted.acls.union(&found.state.acls).filter(is_kept));
         if !self.wishes.accepts_risky_acls {
-            self.refuse_lockout(&after);
+            self.refuse_lockout([&midway, &after]);
             self.refuse_opening(&extras, &after);
         }
         for acl in extras {
@@ -98,25 +115,32 @@ impl Planner<'_> {
     }
 
     /// Whoever may still change ACLs can mend all else. A user who may not do so now, by the ACLs, is either
-    /// a super user or can change nothing.
-    fn refuse_lockout(&mut self, after: &[&AccessControlEntry]) {
+    /// a super user or can change nothing. `later` has the ACLs before the other ALLOWs come, and at the end.
+    fn refuse_lockout(&mut self, later: [&[&AccessControlEntry]; 2]) {
         let on_cluster = |acl: &&AccessControlEntry| is_on(acl, ResourceType::Cluster);
         let found = self.found;
         let before = Vec::from_iter(found.state.acls.iter().filter(on_cluster));
-        let after = Vec::from_iter(after.iter().copied().filter(on_cluster));
-        let administers = |acls: &[&AccessControlEntry]| {
-            let mut own = acls
+        let later = later.map(|acls| Vec::from_iter(acls.iter().copied().filter(on_cluster)));
+        // A tool does not know the address that the brokers see, so an ALLOW for one host may not be for it.
+        let administers = |acls: &[&AccessControlEntry], from_anywhere: bool| {
+            let own = acls
                 .iter()
-                .filter(|it| self.is_acting(&it.principal) || &*it.principal == "User:*");
+                .filter(|it| self.is_acting(&it.principal) || &*it.principal == EVERYBODY);
             let alters = [codes::ALL_OPERATIONS, AclOperation::Alter as i8];
             let is_denied = own
                 .clone()
                 .any(|it| denies(it, AclOperation::Alter) || denies(it, AclOperation::Describe));
+            let mut own = own.filter(|it| !from_anywhere || &*it.host == EVERYTHING);
             (acls.is_empty() && found.may_allow_everyone)
                 || (!is_denied && own.any(|it| allows(it) && alters.contains(&it.operation)))
         };
-        let is_shut_out = administers(&before) && !administers(&after);
-        let adds_deny = after.iter().any(|acl| !allows(acl) && !before.contains(acl));
+        let is_shut_out = [false, true].into_iter().any(|from_anywhere| {
+            administers(&before, from_anywhere) && later.iter().any(|acls| !administers(acls, from_anywhere))
+        });
+        let adds_deny = later
+            .iter()
+            .flatten()
+            .any(|acl| !allows(acl) && !before.contains(acl));
         match &self.wishes.acting_user {
             None if is_shut_out || adds_deny => self.require_acting_user(),
             Some(user) if is_shut_out => self.plan.vetoes.push(format!(
@@ -131,15 +155,16 @@ impl Planner<'_> {
         if !self.found.may_allow_everyone || !self.wishes.prunes {
             return;
         }
-        let resource = |acl: &&AccessControlEntry| (acl.resource_type, acl_name(acl));
-        let guarded = BTreeSet::from_iter(after.iter().map(resource));
-        let wide = BTreeSet::from_iter(after.iter().filter(|acl| is_wide(acl)).map(resource));
+        let guarded = BTreeSet::from_iter(
+            after
+                .iter()
+                .map(|acl| (acl.resource_type, acl.pattern_type, &*acl.resource_name)),
+        );
         let is_opened = |acl: &&AccessControlEntry| {
-            let own = resource(acl);
-            !guarded.contains(&own)
-                && !wide
-                    .iter()
-                    .any(|(kind, entry)| *kind == own.0 && covers(entry, &own.1))
+            let name = &*acl.resource_name;
+            let prefixes = (1..=name.len()).filter_map(|end| Some((codes::PREFIXED, name.get(..end)?)));
+            let mut guards = prefixes.chain([(acl.pattern_type, name), (codes::LITERAL, EVERYTHING)]);
+            !guards.any(|(pattern, name)| guarded.contains(&(acl.resource_type, pattern, name)))
         };
         let opened = BTreeSet::from_iter(extras.iter().copied().filter(is_opened).map(resource_of));
         if !opened.is_empty() {

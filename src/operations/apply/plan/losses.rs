@@ -1,7 +1,7 @@
 //! Decides whether a change of configs deletes records. It goes by the values in force, which a topic may
 //! inherit from the cluster's defaults or from a broker's file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Edits;
 use kavka_cluster_client::admin::configs::ConfigEntry;
@@ -43,10 +43,18 @@ impl Harm {
     }
 }
 
-/// What a topic has without a config of its own. Each key has the cluster's default, and then what applies
-/// without that.
+/// What a topic inherits for one key. The first of these that is set applies.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Inherited(pub BTreeMap<&'static str, (Option<String>, Option<String>)>);
+pub(crate) struct Layers {
+    pub of_broker: Option<String>,
+    pub of_cluster: Option<String>,
+    /// It comes from the broker's file, or is built in.
+    pub fixed: Option<String>,
+}
+
+/// What a topic has at one broker without a config of its own.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Inherited(pub BTreeMap<&'static str, Layers>);
 
 impl Inherited {
     /// Takes the synonyms from the configs of a topic.
@@ -59,40 +67,44 @@ impl Inherited {
                 let mut synonyms = entry.synonyms.iter().filter(|it| it.source == source as i8);
                 synonyms.find_map(|it| in_milliseconds(&it.name, it.value.as_deref()?))
             };
-            let is_inherited = entry.config_source != ConfigSource::TopicConfig as i8;
-            let fixed = from(ConfigSource::StaticBrokerConfig).or_else(|| from(ConfigSource::DefaultConfig));
-            let layers = match (from(ConfigSource::DynamicDefaultBrokerConfig), fixed) {
-                // Brokers differ, and only one has answered.
-                _ if from(ConfigSource::DynamicBrokerConfig).is_some() => (None, None),
-                _ if topic_synonyms(key).is_empty() => (
-                    None,
-                    ConfigDefinition::topic()
-                        .get(key)
-                        .and_then(|it| it.default)
-                        .map(str::to_owned),
-                ),
-                // Some vendors list no synonyms.
-                (None, None) if is_inherited => (None, entry.value.as_deref().map(str::to_owned)),
-                (None, None) => continue,
-                layers => layers,
+            let mut layers = Layers {
+                of_broker: from(ConfigSource::DynamicBrokerConfig),
+                of_cluster: from(ConfigSource::DynamicDefaultBrokerConfig),
+                fixed: from(ConfigSource::StaticBrokerConfig).or_else(|| from(ConfigSource::DefaultConfig)),
             };
+            if topic_synonyms(key).is_empty() {
+                layers.fixed = ConfigDefinition::topic()
+                    .get(key)
+                    .and_then(|it| it.default)
+                    .map(str::to_owned);
+            } else if [&layers.of_broker, &layers.of_cluster, &layers.fixed]
+                .iter()
+                .all(|it| it.is_none())
+            {
+                // Some vendors list no synonyms, so only a topic that inherits the value shows it.
+                if entry.config_source == ConfigSource::TopicConfig as i8 {
+                    continue;
+                }
+                layers.fixed = entry.value.as_deref().map(str::to_owned);
+            }
             self.0.insert(key, layers);
         }
     }
 
     fn in_force<'a>(&'a self, key: &str, own: &'a Values, defaults: &'a Edits) -> Option<&'a str> {
-        let (default, fixed) = self.0.get(key).map_or((None, None), |(default, fixed)| {
-            (default.as_ref(), fixed.as_ref())
-        });
-        let default = default_key(key)
-            .and_then(|key| defaults.get(key))
-            .map_or(default, |(_, new)| new.as_ref());
-        own.get(key).or(default).or(fixed).map(String::as_str)
+        let layers = self.0.get(key);
+        let of_cluster = match default_key(key).and_then(|key| defaults.get(key)) {
+            Some((_, new)) => new.as_ref(),
+            None => layers.and_then(|it| it.of_cluster.as_ref()),
+        };
+        let value = own.get(key).or(layers.and_then(|it| it.of_broker.as_ref()));
+        value
+            .or(of_cluster)
+            .or(layers.and_then(|it| it.fixed.as_ref()))
+            .map(String::as_str)
     }
 
-    /// The keys by which a topic loses records, if its configs change from `old` to `new` and the cluster's
-    /// defaults change too.
-    pub fn harmful_keys(&self, old: &Values, new: &Values, defaults: &Edits) -> Vec<&'static str> {
+    fn harmful_keys(&self, old: &Values, new: &Values, defaults: &Edits) -> Vec<&'static str> {
         let (unchanged, policy) = (Edits::new(), self.in_force(POLICY, new, defaults));
         let harms = |(key, harm): &(&str, Harm)| {
             let follows_default =
@@ -126,7 +138,21 @@ impl Inherited {
     }
 }
 
-pub(crate) fn default_key(topic_key: &str) -> Option<&'static str> {
+/// The keys by which a topic loses records at one of the brokers, if its configs change from `old` to `new`
+/// and the cluster's defaults change too.
+pub(super) fn harmful_keys(
+    brokers: &[Inherited],
+    old: &Values,
+    new: &Values,
+    defaults: &Edits,
+) -> BTreeSet<&'static str> {
+    brokers
+        .iter()
+        .flat_map(|it| it.harmful_keys(old, new, defaults))
+        .collect()
+}
+
+fn default_key(topic_key: &str) -> Option<&'static str> {
     topic_synonyms(topic_key).first().copied()
 }
 

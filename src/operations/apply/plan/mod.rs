@@ -41,7 +41,7 @@ pub(crate) struct Wishes {
 /// no record is gone and nobody is let in unless the old or the new description says so.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
-    /// The first ACL on a resource can close it to all others, the acting user too.
+    /// The first ACL on a resource can close it to all others, also to the acting user and the nodes.
     OwnAllows,
     Denies,
     /// A topic that gives up a config of its own must find the longer default in place.

@@ -1,5 +1,6 @@
 //! Tests what a plan changes, in which order, and what it refuses.
 
+use super::losses::{Inherited, Layers};
 use super::{Plan, Wishes, plan, report};
 use crate::description::Description;
 use crate::files::Files;
@@ -14,14 +15,18 @@ fn described(text: &str) -> Description {
 /// The brokers' files keep records for seven days.
 fn cluster(text: &str) -> Found {
     let mut found = Found::default();
-    found.state = described(text);
+    (found.state, found.inherited) = (described(text), vec![Inherited::default()]);
     for (key, fixed) in [
         ("retention.ms", "604800000"),
         ("retention.bytes", "-1"),
         ("cleanup.policy", "delete"),
     ] {
-        let default = found.state.defaults.get(&format!("log.{key}")).cloned();
-        found.inherited.0.insert(key, (default, Some(fixed.to_owned())));
+        let layers = Layers {
+            of_broker: None,
+            of_cluster: found.state.defaults.get(&format!("log.{key}")).cloned(),
+            fixed: Some(fixed.to_owned()),
+        };
+        found.inherited[0].0.insert(key, layers);
     }
     found
 }
@@ -73,6 +78,44 @@ fn losses_go_by_the_values_in_force() {
     for text in ["defaults: {log.retention.ms: 20d}", "owns: '*'\ndefaults:"] {
         assert_eq!(pruning(&found, text).losses, ["the new defaults, in a"]);
     }
+}
+
+#[test]
+fn each_broker_counts_with_what_it_gives_a_topic() {
+    let mut found = cluster("topics: {a: {configs: {retention.ms: 10d}}}");
+    let wanted = "defaults: {log.retention.ms: 14d}\ntopics: {a: {}}";
+    assert!(pruning(&found, wanted).losses.is_empty());
+    found.inherited.push(found.inherited[0].clone());
+    // For this broker the default is stricter, so it comes late, and the other has seven days until then.
+    found.inherited[1].0.get_mut("retention.ms").unwrap().fixed = Some("-1".to_owned());
+    assert!(pruning(&found, wanted).vetoes[0].contains("Apply the defaults first"));
+    found.inherited[1].0.get_mut("retention.ms").unwrap().of_broker = Some("1".to_owned());
+    assert_eq!(pruning(&found, wanted).losses, ["the new retention.ms of a"]);
+}
+
+#[test]
+fn login_that_may_be_the_nodes_is_kept_but_is_drift() {
+    for operation in ["cluster-action", "all"] {
+        let acls = format!("acls: [{{allow: User:n, cluster: kafka-cluster, operations: {operation}}}]");
+        let plan = pruning(
+            &cluster(&format!("users: {{n: {{}}}}\n{acls}")),
+            "owns: '*'\nusers:\nacls:",
+        );
+        assert!(plan.stages.is_empty() && plan.has_drift() && plan.obstacles.len() == 1);
+        let mut open = cluster("topics:");
+        open.may_allow_everyone = true;
+        let plan = pruning(&open, &format!("topics: {{a: {{}}}}\n{acls}"));
+        assert!(report::steps(&plan)[0].contains("User:n"));
+    }
+}
+
+#[test]
+fn name_adds_no_line_to_a_plan() {
+    let found = cluster(r#"acls: [{deny: User:a, group: "a\nNo drift", operations: all}]"#);
+    assert_eq!(
+        report::text(&pruning(&found, "owns: '*'\nacls:")).lines().count(),
+        2
+    );
 }
 
 #[test]
@@ -142,6 +185,13 @@ fn acls_neither_shut_out_the_acting_user_nor_open_a_topic() {
     assert_eq!(pruning(&found, "owns: '*'\nacls:").vetoes.len(), 1);
     assert_eq!(pruning(&found, &on_cluster("deny: User:me")).vetoes.len(), 1);
     assert!(pruning(&found, &on_cluster("deny: User:you")).vetoes.is_empty());
+    let elsewhere = format!("owns: '*'\n{}", on_cluster("allow: User:me, host: 10.0.0.9"));
+    assert_eq!(
+        pruning(&cluster(&on_cluster("allow: User:*, host: '*'")), &elsewhere)
+            .vetoes
+            .len(),
+        1
+    );
     let unknown = plan(
         &described(&on_cluster("deny: User:you")),
         &found,
@@ -152,6 +202,17 @@ fn acls_neither_shut_out_the_acting_user_nor_open_a_topic() {
     let mut found = cluster("acls: [{allow: User:a, topic: shop.a, operations: read}]");
     found.may_allow_everyone = true;
     assert_eq!(pruning(&found, &on_cluster("allow: User:you")).vetoes.len(), 1);
+    // The DENY would close the cluster before the ALLOW comes.
+    let both = format!(
+        "{}\n---\n{}",
+        on_cluster("allow: User:*"),
+        on_cluster("deny: User:you")
+    );
+    assert_eq!(pruning(&found, &both).vetoes.len(), 1);
+    let star = "owns: shop.*\nacls: [{allow: User:a, topic: shop.*, pattern: literal, operations: read}]";
+    let mut wide = cluster("acls: [{allow: User:a, topic: shop.*, operations: read}]");
+    wide.may_allow_everyone = true;
+    assert!(pruning(&wide, star).vetoes[0].contains("open to everybody"));
     assert!(pruning(&found, "owns: shop.*\nacls:").vetoes[0].contains("open to everybody"));
     assert!(
         pruning(&found, "owns: shop.*\napplications: {b: {produce: shop.*}}")

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::{Change, Edits, Plan};
 use crate::files::writer;
+use kavka_io::escapes::with_escapes;
 use kavka_shell::java_style::joined;
 
 /// One line for each change, but ACLs that differ only in their operations share one. A line begins with `+`
@@ -33,16 +34,14 @@ pub(crate) fn lines(changes: &[Change]) -> Vec<String> {
             }
             Change::AddAcl(acl) => added.push(acl),
             Change::RemoveAcl(acl) => removed.push(acl),
-            Change::SetPassword(user, mechanism) => {
+            Change::SetPassword(user, mechanism) | Change::RemovePassword(user, mechanism) => {
+                let sign = if matches!(change, Change::SetPassword(..)) {
+                    '+'
+                } else {
+                    '-'
+                };
                 lines.push(format!(
-                    "+ user {} password for {}",
-                    writer::quoted(user),
-                    mechanism.name()
-                ));
-            }
-            Change::RemovePassword(user, mechanism) => {
-                lines.push(format!(
-                    "- user {} password for {}",
+                    "{sign} user {} password for {}",
                     writer::quoted(user),
                     mechanism.name()
                 ));
@@ -92,7 +91,9 @@ pub(crate) fn text(plan: &Plan) -> String {
         ("Nothing can be applied:", plan.vetoes.clone()),
     ] {
         if !lines.is_empty() {
-            text += &format!("{heading}\n  {}\n", lines.join("\n  "));
+            // A name from the cluster must not add a line.
+            let lines = joined(lines.iter().map(|line| with_escapes(line, &[])), "\n  ");
+            text += &format!("{heading}\n  {lines}\n");
         }
     }
     text

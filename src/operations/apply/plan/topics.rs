@@ -1,12 +1,12 @@
 //! Plans the changes of topics and of the cluster's defaults.
 
-use super::losses::default_key;
+use super::losses::harmful_keys;
 use super::{Change, Edits, Planner, Stage, edits};
 use crate::description::{EVERYTHING, Section, Topic, is_internal};
 use kavka_config::protected_topics::{PROTECTED_TOPICS, covers};
 use kavka_config::value::split_list;
-use kavka_copying::configs::POLICY;
 use kavka_copying::sentences::some_of;
+use kavka_shell::java_style::joined;
 
 /// A controller sets this default by itself, and refuses to remove it.
 const MIN_ISR: &str = "min.insync.replicas";
@@ -25,7 +25,7 @@ const JOIN_PARTS: [&str; 2] = ["-subscription-registration-", "-subscription-res
 impl Planner<'_> {
     pub(super) fn topics_and_defaults(&mut self) {
         let (wanted, found) = (self.wanted, self.found);
-        let defaults = self.defaults();
+        let (milder, defaults) = self.defaults();
         for (name, new) in wanted
             .topics
             .iter()
@@ -42,17 +42,13 @@ impl Planner<'_> {
                     ));
                 }
                 Some(new) => {
-                    self.compare(name, old, new, &defaults);
+                    self.compare(name, old, new, &milder, &defaults);
                     continue;
                 }
                 None if self.may_prune(Section::Topics, name) => self.prune_topic(name),
                 None => {}
             }
-            if !found
-                .inherited
-                .harmful_keys(&old.configs, &old.configs, &defaults)
-                .is_empty()
-            {
+            if !harmful_keys(&found.inherited, &old.configs, &old.configs, &defaults).is_empty() {
                 harmed_by_defaults.push(name.clone());
             }
         }
@@ -63,8 +59,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns all the edits that it has planned.
-    fn defaults(&mut self) -> Edits {
+    /// Returns the edits that come before the changes of topics, and all edits.
+    fn defaults(&mut self) -> (Edits, Edits) {
         let (wanted, found) = (self.wanted, self.found);
         let mut all = edits(&found.state.defaults, &wanted.defaults);
         for key in &found.hidden_defaults {
@@ -95,19 +91,19 @@ impl Planner<'_> {
         let (stricter, milder): (Edits, Edits) = all
             .clone()
             .into_iter()
-            .partition(|(key, _)| found.inherited.is_stricter(key, &all));
+            .partition(|(key, _)| found.inherited.iter().any(|it| it.is_stricter(key, &all)));
         for (stage, edits) in [
-            (Stage::MilderDefaults, milder),
+            (Stage::MilderDefaults, milder.clone()),
             (Stage::StricterDefaults, stricter),
         ] {
             if !edits.is_empty() {
                 self.add(stage, Change::Defaults(edits));
             }
         }
-        all
+        (milder, all)
     }
 
-    fn compare(&mut self, name: &str, old: &Topic, new: &Topic, defaults: &Edits) {
+    fn compare(&mut self, name: &str, old: &Topic, new: &Topic, milder: &Edits, defaults: &Edits) {
         match old.partitions.zip(new.partitions) {
             Some((has, wants)) if has < wants => {
                 self.add(Stage::Topics, Change::Grow(name.to_owned(), has, wants))
@@ -132,21 +128,19 @@ impl Planner<'_> {
             ));
         }
         let edits = edits(&old.configs, &new.configs);
-        // Between the two stages the topic would have the old default, which neither description gives it.
-        let drops_policy = edits.get(POLICY).is_some_and(|(_, new)| new.is_none());
-        if drops_policy && default_key(POLICY).is_some_and(|key| defaults.contains_key(key)) {
+        let [midway, keys] =
+            [milder, defaults].map(|it| harmful_keys(&self.found.inherited, &old.configs, &new.configs, it));
+        // Until the stricter defaults follow, the topic has values that neither description gives it.
+        if !midway.is_subset(&keys) {
             self.plan.vetoes.push(format!(
-                "{name} gives up its own {POLICY} while the default changes. Apply the default first."
+                "{name} could lose records by its {} before the new defaults hold. Apply the defaults first.",
+                joined(midway.difference(&keys), " and ")
             ));
         }
-        let keys = self
-            .found
-            .inherited
-            .harmful_keys(&old.configs, &new.configs, defaults);
         if !keys.is_empty() {
             self.plan
                 .losses
-                .push(format!("the new {} of {name}", keys.join(" and ")));
+                .push(format!("the new {} of {name}", joined(keys, " and ")));
         }
         if !edits.is_empty() {
             self.add(Stage::Topics, Change::Configure(name.to_owned(), edits));
