@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use crate::description::{
     Claim, Description, EVERYTHING, PasswordSource, Section, acl_name, is_internal, quota_name,
 };
-use crate::executor::{Passwords, execute};
+use crate::executor::{Passwords, execute, refused_topics};
 use crate::files::values::Scope;
 use crate::files::{Files, writer};
 use crate::plan::{Change, Plan, Wishes, plan, report};
@@ -37,19 +37,13 @@ pub(crate) const EXPORT: Tool = Tool {
     old_spellings: &[],
     has_json: false,
     flags: |command| {
-        let only = value(
-            "only",
-            "SECTION",
-            "Exports only these sections, with commas between them.",
-        );
         command.args(broker_flags()).args([
             value(
                 "prefix",
                 "PREFIX",
                 "Exports only what has a name with this prefix. It may be repeated.",
             ),
-            only.value_delimiter(',')
-                .value_parser(Section::ALL.map(Section::key)),
+            only_flag(),
         ])
     },
     main: |call| Box::pin(export(call)),
@@ -66,6 +60,16 @@ pub(crate) const APPLY: Tool = Tool {
     main: |call| Box::pin(apply(call)),
 };
 
+fn only_flag() -> Arg {
+    let only = value(
+        "only",
+        "SECTION",
+        "Keeps to these sections, with commas between them.",
+    );
+    only.value_delimiter(',')
+        .value_parser(Section::ALL.map(Section::key))
+}
+
 fn apply_flags(command: Command) -> Command {
     let files = Arg::new("files")
         .value_name("FILE")
@@ -75,6 +79,7 @@ fn apply_flags(command: Command) -> Command {
             .action(ArgAction::Append)
             .required(true)
             .help("The files, or - for stdin."),
+        only_flag(),
         switch("execute", "Carries out the plan. Without it, nothing is changed."),
         switch("check", "Exits with 2 if the cluster differs from the files."),
         switch("prune", "Also removes what the files own but do not describe."),
@@ -116,10 +121,7 @@ async fn export(call: &Call) -> ToolResult {
     let found = survey(&call.cluster()?, &scope).await?;
     // An empty section would prune the ACLs of another cluster.
     if found.lacks_authorizer {
-        scope
-            .claims
-            .iter_mut()
-            .for_each(|claim| claim.sections.retain(|it| *it != Section::Acls));
+        scope.leave_out(Section::Acls);
     }
     let (mut state, mut copies) = (found.state, found.copies);
     copies.retain(|name| scope.owns(Section::Topics, name));
@@ -152,8 +154,7 @@ async fn export(call: &Call) -> ToolResult {
     Ok(())
 }
 
-async fn apply(call: &Call) -> ToolResult {
-    call.flags.exclude("check", &["execute", "reset-passwords"])?;
+fn read_files(call: &Call) -> ToolResult<Files> {
     let mut files = Files::default();
     for path in call.flags.texts("files") {
         let text = if path == "-" {
@@ -164,17 +165,33 @@ async fn apply(call: &Call) -> ToolResult {
         files.add(path, &text?)?;
     }
     files.warnings.iter().for_each(|warning| call.out.warn(warning));
+    let only = call.flags.texts("only");
+    for section in Section::ALL {
+        if !only.is_empty() && !only.iter().any(|key| key == section.key()) {
+            files.wanted.leave_out(section);
+        }
+    }
+    if !Section::ALL.into_iter().any(|it| files.wanted.has(it)) {
+        fail!("The files have none of the sections that --only names.");
+    }
+    Ok(files)
+}
+
+async fn apply(call: &Call) -> ToolResult {
+    call.flags.exclude("check", &["execute", "reset-passwords"])?;
+    let files = read_files(call)?;
     let properties = call.client_properties()?;
     let cluster = call.cluster_with(&properties)?;
     let wishes = wishes(call, &properties)?;
     if wishes.prunes && files.wanted.claims.iter().all(|claim| claim.owns.is_empty()) {
-        fail!("--prune removes only what the files own. Add a line such as `owns: [shop.*]`.");
+        fail!("--prune removes only what the files own. Add a line such as `owns: [shop-*]`.");
     }
     let mut found = survey(&cluster, &files.wanted).await?;
+    refuse_configs(&cluster, &files, &found).await?;
     if !call.flags.has("check") {
         found.ask_each_broker(&cluster).await;
+        found.refused_topics = refused_topics(&cluster, &plan(&files.wanted, &found, &wishes)).await;
     }
-    refuse_configs(&cluster, &files, &found).await?;
     let plan = plan(&files.wanted, &found, &wishes);
     match call.out.is_json() {
         true => call.out.json(&report::json(&plan)),
@@ -183,6 +200,12 @@ async fn apply(call: &Call) -> ToolResult {
     if !plan.has_drift() {
         let sections = Section::ALL.into_iter().filter(|it| files.wanted.has(*it));
         say!(call, "No drift in {}.", joined(sections.map(Section::key), ", "));
+        if files.wanted.users.values().any(|user| user.password.is_some()) {
+            say!(
+                call,
+                "Passwords are not compared. --reset-passwords sets them anew."
+            );
+        }
         return Ok(());
     }
     if call.flags.has("check") {
@@ -204,10 +227,11 @@ async fn apply(call: &Call) -> ToolResult {
         );
     } else if lacks_consent {
         fail!(
-            "Nothing was changed, because the plan can delete records. Add --delete-records if you mean that."
+            "Nothing was changed, because the plan can delete records. Add --delete-records if you mean that, \
+             or leave those changes out with --only."
         );
     } else {
-        carry_out(&cluster, &files, &plan, wishes).await?;
+        carry_out(&cluster, &files, &plan, wishes, &found).await?;
         say!(call, "Made {}.", counted(report::steps(&plan).len(), "change"));
     }
     match plan.obstacles.len() + plan.vetoes.len() {
@@ -261,18 +285,27 @@ fn wishes(call: &Call, properties: &Properties) -> ToolResult<Wishes> {
 }
 
 /// Succeeds only when the cluster shows all the changes.
-async fn carry_out(cluster: &Cluster, files: &Files, steps: &Plan, mut wishes: Wishes) -> ToolResult {
+async fn carry_out(
+    cluster: &Cluster,
+    files: &Files,
+    steps: &Plan,
+    mut wishes: Wishes,
+    before: &Found,
+) -> ToolResult {
     let failures = execute(cluster, steps, &passwords(files, steps)?).await;
     if !failures.is_empty() {
         fail!(
-            "These changes failed, so the later ones were not tried:\n  {}\nMend that, and run this again.",
+            "These changes failed, so the later stages were not tried:\n  {}\nOthers may have been made. Mend \
+             that, and run this again.",
             failures.join("\n  ")
         );
     }
     wishes.resets_passwords = false;
     let (began, taken) = (Instant::now(), BTreeSet::from_iter(report::steps(steps)));
     loop {
-        let rest = plan(&files.wanted, &survey(cluster, &files.wanted).await?, &wishes);
+        let mut found = survey(cluster, &files.wanted).await?;
+        found.refused_topics.clone_from(&before.refused_topics);
+        let rest = plan(&files.wanted, &found, &wishes);
         let mut left = report::steps(&rest);
         // A client may have created a topic meanwhile, with other numbers.
         left.extend(

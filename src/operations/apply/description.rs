@@ -108,6 +108,19 @@ impl Description {
             .filter(move |it| it.sections.contains(&section))
     }
 
+    pub fn leave_out(&mut self, section: Section) {
+        for claim in &mut self.claims {
+            claim.sections.retain(|it| *it != section);
+        }
+        match section {
+            Section::Defaults => self.defaults.clear(),
+            Section::Topics => self.topics.clear(),
+            Section::Users => self.users.clear(),
+            Section::Quotas => self.quotas.clear(),
+            Section::Acls => self.acls.clear(),
+        }
+    }
+
     pub fn has(&self, section: Section) -> bool {
         self.claims_on(section).next().is_some()
     }

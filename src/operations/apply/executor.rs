@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use tokio::time::{Instant, sleep};
 
 use crate::description::Topic;
-use crate::plan::{Change, Edits, Plan, report};
+use crate::plan::{Change, Edits, Plan, Stage, report};
 use kavka_cluster_client::admin::configs::ConfigChange;
 use kavka_cluster_client::admin::scram::NewCredential;
 use kavka_cluster_client::admin::topics::{ByTopic, NewPartitions};
@@ -36,7 +36,7 @@ pub(crate) type Passwords = BTreeMap<String, (String, i32)>;
 pub(crate) async fn execute(cluster: &Cluster, plan: &Plan, passwords: &Passwords) -> Vec<String> {
     for changes in plan.stages.values() {
         let mut failures = Vec::from_iter(change_acls(cluster, changes).await.err());
-        let mut refused = change_topics(cluster, changes).await;
+        let mut refused = change_topics(cluster, changes, false).await;
         refused.extend(change_singly(cluster, changes, passwords).await);
         for (change, error) in refused {
             failures.push(format!(
@@ -51,6 +51,27 @@ pub(crate) async fn execute(cluster: &Cluster, plan: &Plan, passwords: &Password
         cluster.settle().await;
     }
     Vec::new()
+}
+
+/// Asks the cluster whether it would create the new topics, and returns why not. New defaults could change
+/// its answer, and so could new permissions.
+pub(crate) async fn refused_topics(cluster: &Cluster, plan: &Plan) -> BTreeMap<String, String> {
+    let sets_defaults = [Stage::MilderDefaults, Stage::StricterDefaults]
+        .iter()
+        .any(|it| plan.stages.contains_key(it));
+    let Some(changes) = plan.stages.get(&Stage::NewTopics).filter(|_| !sets_defaults) else {
+        return BTreeMap::new();
+    };
+    let lasting = [
+        ErrorCode::PolicyViolation,
+        ErrorCode::InvalidConfig,
+        ErrorCode::InvalidReplicationFactor,
+    ];
+    let refusals = change_topics(cluster, changes, true).await.into_iter();
+    refusals
+        .filter(|(_, error)| lasting.contains(&error.code()))
+        .filter_map(|(change, error)| Some((topic_and_records(change)?.0.to_owned(), error.to_string())))
+        .collect()
 }
 
 async fn change_acls(cluster: &Cluster, changes: &[Change]) -> Result<(), String> {
@@ -127,8 +148,13 @@ fn topic_and_records(change: &Change) -> Option<(&str, usize)> {
     }
 }
 
-/// Sends one batch after the other, since the controller takes them in turn anyway.
-async fn change_topics<'a>(cluster: &Cluster, changes: &'a [Change]) -> Vec<(&'a Change, ClusterError)> {
+/// Sends one batch after the other, since the controller takes them in turn anyway. Only creations can be
+/// validated.
+async fn change_topics<'a>(
+    cluster: &Cluster,
+    changes: &'a [Change],
+    only_validates: bool,
+) -> Vec<(&'a Change, ClusterError)> {
     let mut pending = Vec::from_iter(changes.iter().filter_map(|it| Some((it, topic_and_records(it)?))));
     let (mut failures, mut last_progress) = (Vec::new(), Instant::now());
     while let Some(&(first, _)) = pending.first() {
@@ -141,7 +167,13 @@ async fn change_topics<'a>(cluster: &Cluster, changes: &'a [Change]) -> Vec<(&'a
         };
         let batch: Vec<_>;
         (batch, pending) = pending.into_iter().partition(fits);
-        let mut results = match send_batch(cluster, &Vec::from_iter(batch.iter().map(|it| it.0))).await {
+        let mut results = match send_batch(
+            cluster,
+            &Vec::from_iter(batch.iter().map(|it| it.0)),
+            only_validates,
+        )
+        .await
+        {
             Ok(results) => results,
             Err(error) => {
                 failures.push((first, error));
@@ -155,7 +187,7 @@ async fn change_topics<'a>(cluster: &Cluster, changes: &'a [Change]) -> Vec<(&'a
                 .unwrap_or_else(|| Err(ClusterError::left_out(name)));
             match (result.as_ref().err().map(ClusterError::code), change) {
                 (Some(ErrorCode::ThrottlingQuotaExceeded), _)
-                    if last_progress.elapsed() < THROTTLE_PATIENCE =>
+                    if !only_validates && last_progress.elapsed() < THROTTLE_PATIENCE =>
                 {
                     is_throttled = true;
                     pending.push(item);
@@ -181,7 +213,11 @@ async fn change_topics<'a>(cluster: &Cluster, changes: &'a [Change]) -> Vec<(&'a
 }
 
 /// The changes are all of one kind.
-async fn send_batch(cluster: &Cluster, batch: &[&Change]) -> ClusterResult<ByTopic<()>> {
+async fn send_batch(
+    cluster: &Cluster,
+    batch: &[&Change],
+    only_validates: bool,
+) -> ClusterResult<ByTopic<()>> {
     let (mut created, mut deleted) = (Vec::new(), Vec::new());
     let (mut configured, mut grown) = (BTreeMap::new(), BTreeMap::new());
     for change in batch {
@@ -204,7 +240,7 @@ async fn send_batch(cluster: &Cluster, batch: &[&Change]) -> ClusterResult<ByTop
         }
     }
     if !created.is_empty() {
-        create_topics(cluster, created).await
+        create_topics(cluster, created, only_validates).await
     } else if !deleted.is_empty() {
         cluster.delete_topics(&deleted).await
     } else if !grown.is_empty() {
@@ -237,7 +273,11 @@ fn creatable(name: &str, topic: &Topic) -> CreatableTopic {
         .with_configs(configs.collect())
 }
 
-async fn create_topics(cluster: &Cluster, topics: Vec<CreatableTopic>) -> ClusterResult<ByTopic<()>> {
+async fn create_topics(
+    cluster: &Cluster,
+    topics: Vec<CreatableTopic>,
+    only_validates: bool,
+) -> ClusterResult<ByTopic<()>> {
     let timeout_ms = cluster
         .settings()
         .request_timeout
@@ -246,6 +286,7 @@ async fn create_topics(cluster: &Cluster, topics: Vec<CreatableTopic>) -> Cluste
         .unwrap_or(i32::MAX);
     let request = CreateTopicsRequest::default()
         .with_topics(topics)
+        .with_validate_only(only_validates)
         .with_timeout_ms(timeout_ms);
     let read = |response: CreateTopicsResponse| {
         let mut results = ByTopic::new();

@@ -44,6 +44,8 @@ pub(crate) struct Found {
     pub inherited: Vec<Inherited>,
     /// Each config that the cluster has described, whether it is set or not.
     pub known_keys: BTreeSet<(Scope, String)>,
+    /// The missing topics that the cluster would refuse, each with the cause.
+    pub refused_topics: BTreeMap<String, String>,
     pub lacks_authorizer: bool,
     /// True if a resource without ACLs may be open to all.
     pub may_allow_everyone: bool,

@@ -116,6 +116,11 @@ fn plan_is_carried_out_and_drift_is_found() {
     apply("--check", 2, "retention.ms: -1 -> 30d");
     let drifted = export(address);
     apply("--execute --prune", 1, "Add --delete-records");
+    apply(
+        "--execute --prune --only acls,users",
+        0,
+        "No drift in users, acls.",
+    );
     assert_eq!(export(address), drifted);
     apply("--execute --delete-records", 0, "Made 1 change.");
     apply("--check", 2, "- topic shop-test");
@@ -143,7 +148,13 @@ fn plan_is_carried_out_and_drift_is_found() {
             "kavka add-replicas --topic 007",
         ),
         (
-            "topics: {wide: {replication-factor: 2}}",
+            "topics: {wide: {replication-factor: 2}, narrow: {}}",
+            1,
+            "would not create wide",
+        ),
+        ("topics: {narrow: {}}", 0, "No drift"),
+        (
+            "topics: {narrow: {configs: {remote.storage.enable: true}}}",
             1,
             "These changes failed",
         ),
@@ -297,9 +308,13 @@ fn run_that_is_killed_after_each_change_is_finished_by_the_next() {
     let is_holding = Arc::new(AtomicBool::new(false));
     let proxy_holds = is_holding.clone();
     let (node, proxy) = front::node_behind_proxy(&AUTHORIZER, move |request, response| {
-        if changes
-            .iter()
-            .any(|key| request.starts_with(&key.code().to_be_bytes()))
+        // In a request that only validates topics, that flag comes last, before the tagged fields.
+        let validates =
+            request.starts_with(&ApiKey::CreateTopics.code().to_be_bytes()) && request.ends_with(&[1, 0]);
+        if !validates
+            && changes
+                .iter()
+                .any(|key| request.starts_with(&key.code().to_be_bytes()))
         {
             proxy_holds.store(true, SeqCst);
             wait_until("the tool is killed", || !proxy_holds.load(SeqCst));
@@ -326,8 +341,15 @@ fn topic_that_an_allow_for_another_user_hides_is_noticed() {
     let text = "topics: {secret: {}}\nacls: [{allow: User:other, topic: secret, operations: read}]";
     let file = saved(&node, "secret.yaml", text);
     tool::run(node.address(), &format!("apply {file} --execute"));
-    wait_until("the ACL holds", || tool::run(node.address(), "export").code == 1);
-    expect(node.address(), "export", 1, "may not describe the topics secret");
+    wait_until("the ACL holds", || {
+        tool::run(node.address(), "export --only topics").code == 1
+    });
+    expect(
+        node.address(),
+        "export --only topics",
+        1,
+        "may not describe the topics secret",
+    );
 }
 
 /// Makes a broker seem not to know the topic `late`, for as long as `lags` is true.
@@ -349,7 +371,7 @@ fn bootstrap_server_with_old_metadata_is_not_believed() {
     front::serve_proxy(listener, &node, lagging(|_| true));
     expect(node.address(), "topics --create --topic late", 0, "");
     // Without an authorizer, nothing is known of the ACLs.
-    assert!(!expect(stale, "export", 0, "late:").contains("acls:"));
+    assert!(!expect(stale, "export --only topics,acls", 0, "late:").contains("acls:"));
 }
 
 #[test]

@@ -73,7 +73,7 @@ pub(crate) fn names(node: &Node) -> Reading<Vec<&str>> {
         let is_doubtful = name.is_empty() || name.contains(", ") || pattern_of(name).0.contains('*');
         if is_doubtful && name != EVERYTHING {
             return item
-                .refuse("Write a name, a prefix with * after it, or a list such as [orders, shop.*].");
+                .refuse("Write a name, a prefix with * after it, or a list such as [orders, shop-*].");
         }
         names.push(name);
     }

@@ -137,6 +137,12 @@ fn mistakes_are_refused_with_file_line_and_cause() {
             1,
             "too long",
         ),
+        (
+            "defaults: {kavka.topic.name.pattern: (shop}\n",
+            1,
+            "regular expression",
+        ),
+        ("topics: {a: {configs: {max.message.bytes: 27}}}\n", 1, "mirror"),
         ("topics: &a\n  b: *a\n", 2, "own anchor"),
         (&format!("a0: &a0 x\n{bomb}"), 8, "too large"),
     ] {
@@ -147,6 +153,10 @@ fn mistakes_are_refused_with_file_line_and_cause() {
         );
         assert!(!message.contains("hunter2"), "{message}");
     }
+}
+
+#[test]
+fn item_that_two_files_describe_differently_is_refused() {
     let message = read(&["topics: {a: {partitions: 1}}", "topics:\n  a: {partitions: 2}"])
         .err()
         .unwrap();
@@ -154,6 +164,13 @@ fn mistakes_are_refused_with_file_line_and_cause() {
         message,
         "1.yaml:2: The topic a is described otherwise at 0.yaml:1."
     );
+}
+
+#[test]
+fn names_beyond_the_claim_are_named() {
+    let text = "owns: a*\ntopics: {a: {}, b: {}}\napplications: {u: {produce: [a*, c]}}";
+    let warnings = read(&[text]).unwrap().warnings;
+    assert!(warnings.len() == 2 && warnings[0].contains("ACL on c") && warnings[1].contains("topic b"));
 }
 
 #[test]

@@ -9,14 +9,15 @@ use std::str::FromStr;
 use super::access;
 use super::values::{Scope, without_unit};
 use super::yaml::{self, Node, Reading};
-use crate::description::{Claim, Description, SELF_SET, Section, Topic, is_internal};
+use crate::description::{Claim, Description, SELF_SET, Section, Topic, acl_name, is_internal};
 use kavka_concepts::client_quotas::{
     CLIENT_ID, CONNECTION_CREATION_RATE, CONSUMER_BYTE_RATE, CONTROLLER_MUTATION_RATE, ClientQuotaEntity, IP,
     PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, USER,
 };
 use kavka_concepts::topic_name;
 use kavka_config::ConfigType;
-use kavka_copying::configs::Values;
+use kavka_config::protected_topics::covers;
+use kavka_copying::configs::{Values, is_marked};
 use kavka_shell::{ToolError, ToolResult, fail};
 
 const KEYS: [&str; 8] = [
@@ -47,6 +48,8 @@ pub(crate) struct Files {
     pub warnings: Vec<String>,
     /// The file that is being read.
     path: String,
+    /// What the document that is being read lists in `owns`.
+    owns: Vec<String>,
     /// The file and line where each item, such as `topic orders`, was first described.
     places: BTreeMap<String, String>,
 }
@@ -80,9 +83,10 @@ impl Files {
 
     fn document(&mut self, root: &Node) -> Reading {
         let (fields, mut claim) = (root.fields(&KEYS)?, Claim::default());
+        self.owns = fields.get("owns").map_or(Ok(Vec::new()), |it| owned_names(it))?;
         for (&key, &node) in &fields {
             match key {
-                "owns" => claim.owns = owned_names(node)?,
+                "owns" => claim.owns.clone_from(&self.owns),
                 "except" => claim.except = owned_names(node)?,
                 "defaults" => self.defaults(node)?,
                 "topics" => node
@@ -134,15 +138,29 @@ impl Files {
         Ok(())
     }
 
+    fn is_foreign(&self, name: &str) -> bool {
+        !self.owns.is_empty() && !self.owns.iter().any(|entry| covers(entry, name))
+    }
+
+    fn warn(&mut self, node: &Node, text: &str) {
+        let warning = format!("{}:{}: {text}", self.path, node.line);
+        if self.warnings.last() != Some(&warning) {
+            self.warnings.push(warning);
+        }
+    }
+
     fn add_acls(&mut self, node: &Node, acls: access::Entries) -> Reading {
         if self.wanted.acls.len() + acls.len() > ACLS_MAX {
             return node.refuse(format!("The files have more than {ACLS_MAX} ACLs."));
         }
-        for mistake in acls.iter().flat_map(|acl| acl.mistakes()) {
-            let warning = format!("{}:{}: {mistake}", self.path, node.line);
-            if self.warnings.last() != Some(&warning) {
-                self.warnings.push(warning);
-            }
+        for acl in &acls {
+            acl.mistakes().for_each(|mistake| self.warn(node, &mistake));
+        }
+        if let Some(name) = acls.iter().map(acl_name).find(|name| self.is_foreign(name)) {
+            self.warn(
+                node,
+                &format!("`owns` does not cover the ACL on {name}, so this file can never revoke it."),
+            );
         }
         self.wanted.acls.extend(acls);
         Ok(())
@@ -186,6 +204,16 @@ impl Files {
                     .configs
                     .insert(key.clone(), self.config(Scope::Topic, key, node)?);
             }
+        }
+        if is_marked(&topic.configs) {
+            return node
+                .refuse("This max.message.bytes is the mark of a mirror, which makes a topic read-only.");
+        }
+        if self.is_foreign(name) {
+            self.warn(
+                node,
+                &format!("`owns` does not cover the topic {name}, which may be another team's."),
+            );
         }
         self.insert(
             |it| &mut it.topics,
@@ -292,7 +320,7 @@ fn owned_names(node: &Node) -> Reading<Vec<String>> {
         .iter()
         .any(|it| it.contains([',', ' ']) && !it.contains('='))
     {
-        true => node.refuse("Write several names as a list, such as [orders, shop.*]."),
+        true => node.refuse("Write several names as a list, such as [orders, shop-*]."),
         false => Ok(names.into_iter().map(str::to_owned).collect()),
     }
 }

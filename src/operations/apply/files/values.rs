@@ -1,12 +1,19 @@
 //! Reads and writes the values of configs and quotas as people do, such as `7d` and `10GiB`.
 
 use kavka_config::describe::to_text;
+use kavka_config::topic_rules::{NAME_PATTERN, check_rule};
 use kavka_config::{ConfigDefinition, ConfigKey, ConfigType, support, value};
 use kavka_copying::configs::POLICY;
 use kavka_shell::{duration, units};
 
-const TIME_UNITS: [(&str, i64); 4] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
-const SIZE_UNITS: [(&str, i64); 4] = [
+const TIME_UNITS: &[(&str, i64)] = &[
+    ("d", 86_400_000),
+    ("h", 3_600_000),
+    ("m", 60_000),
+    ("s", 1000),
+    ("ms", 1),
+];
+const SIZE_UNITS: &[(&str, i64)] = &[
     ("TiB", 1 << 40),
     ("GiB", 1 << 30),
     ("MiB", 1 << 20),
@@ -47,6 +54,9 @@ impl Scope {
             format!("{key} cannot have this value: {}.{advice}", error.without_value())
         })?;
         let text = to_text(&parsed).unwrap_or_default();
+        if key == NAME_PATTERN {
+            check_rule(key, &text).map_err(|error| format!("{key} is wrong. {}.", error.without_value()))?;
+        }
         if !key.ends_with(POLICY) {
             return Ok(text);
         }

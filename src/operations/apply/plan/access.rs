@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::{Change, Planner, Stage, edits};
 use crate::description::{EVERYTHING, Section, acl_name, is_on, quota_name};
 use crate::files::writer::quoted;
+use kavka_config::protected_topics::covers;
 use kavka_copying::acls::resource_of;
 use kavka_copying::acls::rules::{allows, denies};
 use kavka_copying::configs::Values;
@@ -93,6 +94,7 @@ impl Planner<'_> {
         let mut extras = BTreeSet::new();
         for acl in found.state.acls.difference(&wanted.acls) {
             if !self.may_prune(Section::Acls, &acl_name(acl)) {
+                self.name_if_related(acl);
                 continue;
             }
             if !allows(acl) {
@@ -111,6 +113,26 @@ impl Planner<'_> {
         }
         for acl in extras {
             self.prune(Stage::PrunedAcls, Change::RemoveAcl(acl.clone()));
+        }
+    }
+
+    /// Names an ALLOW that another file may describe, if it reaches the names of these files or is for one of
+    /// their users.
+    fn name_if_related(&mut self, acl: &AccessControlEntry) {
+        let (wanted, name) = (self.wanted, acl_name(acl));
+        let user = acl.principal.strip_prefix("User:").unwrap_or(EVERYTHING);
+        let mut owned = wanted.claims_on(Section::Acls).flat_map(|claim| &claim.owns);
+        let reaches = !is_on(acl, ResourceType::Cluster) && owned.any(|entry| covers(&name, entry));
+        let is_ours = wanted
+            .owning_entry(Section::Acls, user)
+            .is_some_and(|entry| entry != EVERYTHING);
+        if allows(acl) && (reaches || is_ours) {
+            let line = format!(
+                "the ACLs of {} on {}, which the files do not own",
+                acl.principal,
+                resource_of(acl)
+            );
+            self.plan.spared.insert(line);
         }
     }
 

@@ -18,13 +18,15 @@ enum Harm {
     TurningTo(&'static str),
 }
 
-const HARMFUL: [(&str, Harm); 8] = [
+const HARMFUL: [(&str, Harm); 10] = [
     (POLICY, Harm::AddingPolicy),
     (BY_TIME, Harm::Lowering("delete")),
     (BY_SIZE, Harm::Lowering("delete")),
     ("delete.retention.ms", Harm::Lowering("compact")),
     ("min.compaction.lag.ms", Harm::Lowering("compact")),
     ("max.compaction.lag.ms", Harm::Lowering("compact")),
+    ("min.cleanable.dirty.ratio", Harm::Lowering("compact")),
+    ("message.timestamp.type", Harm::TurningTo("CreateTime")),
     ("remote.storage.enable", Harm::TurningTo("false")),
     ("unclean.leader.election.enable", Harm::TurningTo("true")),
 ];
@@ -32,9 +34,12 @@ const HARMFUL: [(&str, Harm); 8] = [
 impl Harm {
     /// A value that is not known counts as the worst.
     fn follows(self, old: Option<&str>, new: Option<&str>) -> bool {
-        let limit = |text: Option<&str>| Some(u64::try_from(text?.parse::<i64>().ok()?).unwrap_or(u64::MAX));
+        let limit = |text: Option<&str>| {
+            let number = text?.parse::<f64>().ok()?;
+            Some(if number < 0.0 { f64::INFINITY } else { number })
+        };
         match self {
-            Self::Lowering(_) => limit(new).unwrap_or(0) < limit(old).unwrap_or(u64::MAX),
+            Self::Lowering(_) => limit(new).unwrap_or(0.0) < limit(old).unwrap_or(f64::INFINITY),
             Self::AddingPolicy => ["compact", "delete"].iter().any(|word| {
                 new.is_none_or(|it| it.contains(word)) && !old.is_some_and(|it| it.contains(word))
             }),

@@ -147,7 +147,7 @@ impl Planner<'_> {
 
     /// One team's prefix may begin with another's, and its file may not be among these. The cluster shows
     /// such a team by an ACL on the longer prefix, for a user whom the files do not know. That user either
-    /// manages the prefix, or has topics there that the files lack.
+    /// manages the prefix, or has topics there that the files lack. Files without topics cannot tell.
     fn find_other_teams(&mut self) {
         let (wanted, found) = (self.wanted, self.found);
         let known = BTreeSet::from_iter(wanted.acls.iter().map(|acl| &acl.principal));
@@ -180,6 +180,7 @@ impl Planner<'_> {
                 .filter(|it| self.is_extra(it));
             let manages = [codes::ALL_OPERATIONS, AclOperation::AlterConfigs as i8].contains(&acl.operation);
             let is_disputed = (manages && wanted.owns(Section::Acls, &prefix))
+                || !wanted.has(Section::Topics)
                 || extras.any(|name| self.reason_to_spare(name).is_none());
             if is_disputed && self.disputed.insert(prefix.clone()) {
                 self.plan.obstacles.push(format!(

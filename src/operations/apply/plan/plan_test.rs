@@ -64,6 +64,12 @@ fn losses_go_by_the_values_in_force() {
             true,
         ),
         ("", "unclean.leader.election.enable: true", true),
+        ("message.timestamp.type: LogAppendTime", "", true),
+        (
+            "cleanup.policy: compact, min.cleanable.dirty.ratio: 0.5",
+            "cleanup.policy: compact, min.cleanable.dirty.ratio: 0.1",
+            true,
+        ),
         ("", "segment.ms: 1h", false),
     ] {
         let text = |configs| format!("topics: {{a: {{configs: {{{configs}}}}}}}");
@@ -107,6 +113,16 @@ fn login_that_may_be_the_nodes_is_kept_but_is_drift() {
         let plan = pruning(&open, &format!("topics: {{a: {{}}}}\n{acls}"));
         assert!(report::steps(&plan)[0].contains("User:n"));
     }
+}
+
+#[test]
+fn rights_from_beyond_the_claim_are_named() {
+    let found = cluster(
+        "acls:\n- {allow: User:x, topic: sho*, operations: read}\n- {allow: User:x, topic: b, operations: read}\n\
+         - {allow: User:shop-app, cluster: kafka-cluster, operations: alter}",
+    );
+    let plan = pruning(&found, "owns: shop-*\nacls:");
+    assert!(plan.spared.len() == 2 && plan.stages.is_empty(), "{plan:?}");
 }
 
 #[test]
@@ -169,6 +185,10 @@ fn pruning_keeps_to_what_the_files_own() {
         assert_eq!(report::steps(&plan), expected);
         assert_eq!((plan.obstacles.len(), plan.losses.len()), (obstacles, 1));
     }
+    assert_eq!(
+        report::steps(&pruning(&found, "owns: shop.*\nusers:\nacls:")),
+        expected[..2]
+    );
     let plan = pruning(&found, "owns: [shop.*, shop.eu.*]\ntopics:");
     assert_eq!(
         report::steps(&plan),

@@ -26,7 +26,9 @@ pub(crate) fn lines(changes: &[Change]) -> Vec<String> {
             Change::Configure(name, edits) => {
                 lines.extend(edited(edits).map(|(_, it)| format!("~ topic {name} {it}")))
             }
-            Change::Grow(name, old, new) => lines.push(format!("~ topic {name} partitions: {old} -> {new}")),
+            Change::Grow(name, old, new) => lines.push(format!(
+                "~ topic {name} partitions: {old} -> {new}, which moves keys and cannot be undone"
+            )),
             Change::DeleteTopic(name) => lines.push(format!("- topic {name}")),
             Change::Quota(entity, edits) => {
                 let entity = writer::entity(entity);

@@ -31,7 +31,13 @@ impl Planner<'_> {
             .iter()
             .filter(|(name, _)| !found.state.topics.contains_key(*name))
         {
-            self.add(Stage::NewTopics, Change::CreateTopic(name.clone(), new.clone()));
+            match found.refused_topics.get(name) {
+                Some(cause) => self
+                    .plan
+                    .obstacles
+                    .push(format!("The cluster would not create {name}: {cause}")),
+                None => self.add(Stage::NewTopics, Change::CreateTopic(name.clone(), new.clone())),
+            }
         }
         let mut harmed_by_defaults = Vec::new();
         for (name, old) in &found.state.topics {
