@@ -37,6 +37,7 @@ fn append(log: &UnifiedLog, records: &Bytes, now_ms: i64) -> Result<(), LogError
         AppendOrigin::Client,
         now_ms,
         &Allowance::unlimited(),
+        None,
     );
     log.append_validated(batch, 0, now_ms, &Default::default())?;
     log.flush_if_due()

@@ -81,6 +81,7 @@ fn main() {
                     NOW_MS,
                     AppendOrigin::Client,
                     &Allowance::unlimited(),
+                    None,
                 )
                 .is_ok()
             });

@@ -20,7 +20,7 @@ use kavka_client::Connector;
 use kavka_console::NodeConsole;
 use kavka_io::http;
 use kavka_network::descriptors;
-use kavka_registry::NodeRegistry;
+use kavka_registry::{NodeRegistry, SchemaFetcher};
 use kavka_server::security::own_connector;
 use kavka_server::{NodeProgress, Reread};
 use kavka_shell::Flags;
@@ -79,6 +79,10 @@ pub(super) fn run_node(
     // The console's port is bound first, so that a start that fails here has formatted nothing.
     let console = NodeConsole::open(&config, has_console_by_default)?;
     let registry = NodeRegistry::open(&config)?;
+    let fetcher = config
+        .is_broker()
+        .then(|| SchemaFetcher::open(&config, registry.as_ref()));
+    let fetcher = fetcher.transpose()?;
     if matches!(launch, Launch::Image(_)) {
         let_group_write();
     }
@@ -88,8 +92,8 @@ pub(super) fn run_node(
     first_start::prepare_log_dirs(&disk, &config, launch)?;
     // Measuring requests costs time, and only the console's graphs need it.
     let measures_requests = console.is_some();
-    // The console, the schema registry and the healer run beside the node. Each gives a callback that gets a
-    // view of the node once that serves.
+    // The console, the schema registry, the fetcher of schemas and the healer run beside the node. Each gives
+    // a callback that gets a view of the node once that serves.
     let mut observers = Vec::new();
     if let Some(console) = console {
         let own_registry = registry.as_ref().map(NodeRegistry::for_console);
@@ -98,6 +102,7 @@ pub(super) fn run_node(
     if may_heal {
         observers.push(self_healing::start()?);
     }
+    observers.extend(fetcher.map(SchemaFetcher::start).transpose()?);
     if let Some(registry) = registry {
         // The registry replaces the empty client id with its own.
         let connector = Connector::new("", OWN_CLIENT_CONNECT_TIMEOUT);

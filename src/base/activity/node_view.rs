@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::healing_link::HealingLink;
+use super::schema_link::SchemaLink;
 use kavka_client::{Address, Connector};
 use kavka_concepts::activity::changes::Change;
 use kavka_config::listeners::Endpoint;
@@ -25,6 +26,8 @@ pub trait NodeView: Send + Sync {
     fn totals(&self) -> ClientTotals;
 
     fn healing_link(&self) -> Arc<HealingLink>;
+
+    fn schema_link(&self) -> Arc<SchemaLink>;
 
     /// Adds a change or a login to the node's audit trail.
     fn audit(&self, event: Change);

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::TopicPartition;
-use super::activity::clients::Growth;
+use super::activity::clients::{ApplicationId, Growth, UnfitRecords};
 use super::refusals::{Example, Refusal};
 use super::self_healing::HealingReport;
 use kavka_protocol::private_tags::{EARLIER_OFFSET_TAG, REPORT_TAG};
@@ -62,6 +62,8 @@ pub struct NodeReport {
     pub topic_rules: Option<BTreeMap<String, String>>,
     /// From the active controller, if its report is complete: the topics that break a rule, by its key.
     pub broken_rules: BTreeMap<String, Vec<String>>,
+    /// It is `None` unless the node is a broker that can check records against their schemas.
+    pub schema_checks: Option<SchemaCheckReport>,
     /// The marked topics, if the topic with the state of mirrors does not exist.
     pub marks_without_state: Vec<String>,
     /// Who keeps opening connections or producers, if the report is complete.
@@ -90,6 +92,18 @@ pub struct NodeReport {
     pub in_maintenance: Vec<i32>,
     /// False for an older node, which as the active controller ignores that list.
     pub knows_maintenance: bool,
+}
+
+/// It is empty unless the node's report is complete.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SchemaCheckReport {
+    /// The entries of each list of checked topics, by its key.
+    pub lists: BTreeMap<String, Vec<String>>,
+    /// Why the broker has lately failed to look up a schema.
+    pub outage: Option<String>,
+    /// The applications that have lately written unfit records, each with the topic.
+    pub writers: Vec<(ApplicationId, String, UnfitRecords)>,
 }
 
 /// How often a broker was late in the last half minute. That is a trouble only if other brokers were not.

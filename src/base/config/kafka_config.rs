@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use super::listeners::{self, Endpoint, QuorumVoter, SecurityProtocol, SecurityProtocolMap};
 use super::providers::ConfigProviders;
 use super::secrets;
+use super::topic_guards::schema_checks::CheckLists;
 use super::value::{self, ConfigValue, FromConfigValue};
 use super::{ConfigDefinition, ConfigError, LogConfig, listener_changes, properties, support};
 use kavka_collections::stable_sort::CollectByInsert;
@@ -46,6 +47,7 @@ macro_rules! typed_fields {
             pub metadata_log_dir: PathBuf,
             /// The defaults for topics.
             pub log_config: LogConfig,
+            pub schema_checks: CheckLists,
             sources: Sources,
         }
 
@@ -590,6 +592,7 @@ impl KafkaConfig {
         self.listener_security_protocol_map = map;
         // The defaults for topics are the configs of a topic without overrides.
         self.log_config = LogConfig::from_overrides(self, &BTreeMap::new())?;
+        self.schema_checks = CheckLists::of(self)?;
         Ok(())
     }
 

@@ -1,8 +1,10 @@
 //! The rules that relate several keys to each other (Kafka's `KafkaConfig.validateValues`).
 
 use super::listeners::LISTENER_LIMITS;
-use super::topic_rules::{NAME_PATTERN, check_rule};
-use super::{ConfigError, KafkaConfig, ListenerSettings, group_config, protected_topics};
+use super::topic_guards::check_entries;
+use super::topic_guards::protected_topics::PROTECTED_TOPICS;
+use super::topic_guards::topic_rules::{NAME_PATTERN, check_rule};
+use super::{ConfigError, KafkaConfig, ListenerSettings, group_config};
 
 /// The ids of none, gzip, snappy, lz4 and zstd.
 const COMPRESSION_IDS: std::ops::RangeInclusive<i32> = 0..=4;
@@ -19,7 +21,9 @@ macro_rules! require {
 impl KafkaConfig {
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         self.check_topic_defaults()?;
-        protected_topics::check_entries(self.file_properties())?;
+        if let Some(list) = self.file_properties().get(PROTECTED_TOPICS) {
+            check_entries(PROTECTED_TOPICS, list)?;
+        }
         if let Some(pattern) = self.file_properties().get(NAME_PATTERN) {
             check_rule(NAME_PATTERN, pattern)?;
         }

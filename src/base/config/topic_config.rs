@@ -6,6 +6,8 @@ use super::definition::{self, ConfigDefinition, ConfigKey};
 use super::value::{self, ConfigValue, FromConfigValue};
 use super::{ConfigError, KafkaConfig, tiering};
 
+/// Share groups write their dead letters only to a topic in which this is true.
+pub const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
 /// Apache Kafka 3.9 accepts segments from this size on, and later releases only from 1 MiB on.
 const OLD_SEGMENT_BYTES_MIN: i32 = 14;
 const UNLIMITED_RETENTION: i64 = -1;

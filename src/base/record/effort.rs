@@ -64,6 +64,14 @@ impl Allowance {
         self.spent.get()
     }
 
+    /// The work that may still be spent.
+    pub fn room(&self) -> u64 {
+        match self.effort {
+            Effort::Brief => BRIEF_WORK_MAX.saturating_sub(self.spent.get()),
+            Effort::Long | Effort::Unlimited => u64::MAX,
+        }
+    }
+
     pub fn spend(&self, work: u64) -> Result<(), RecordError> {
         self.foresee(work)?;
         self.spent.set(self.spent.get().saturating_add(work));

@@ -18,6 +18,7 @@ pub mod decompress;
 pub mod effort;
 mod error;
 pub mod excerpt;
+pub mod framing;
 mod gzip;
 mod large_snappy;
 pub mod legacy;

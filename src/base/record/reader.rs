@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::compression::Compression;
 use crate::decompress::InflatedReader;
-use crate::effort::EffortMeter;
+use crate::effort::{Allowance, EffortMeter};
 use crate::legacy::Messages;
 use crate::record::{RecordShape, parse_body, read_size, record_timestamp};
 use crate::record_batch::first_batch;
@@ -227,6 +227,31 @@ impl<'r, 'a> StreamedRecord<'r, 'a> {
             pass(Field::HeaderValue, value);
         }
         Ok(RecordShape::of(&record))
+    }
+
+    /// Passes the whole record to `read`, or `None` if it would have to be copied and is larger than
+    /// `size_max`. Only its key, its value and its headers are meaningful.
+    #[inline]
+    pub fn read_whole<T>(
+        self,
+        size_max: usize,
+        allowance: &Allowance,
+        read: impl FnOnce(Option<&RawRecord<'_>>) -> Result<T, RecordError>,
+    ) -> Result<(RecordShape, T), RecordError> {
+        match self.fields {
+            Fields::Whole(record) => Ok((RecordShape::of(&record), read(Some(&record))?)),
+            Fields::Large(fields) if fields.size() > size_max => {
+                Ok((fields.walk(|_| {}, |_| {})?, read(None)?))
+            }
+            Fields::Large(fields) => {
+                allowance.hold(fields.size())?;
+                // The zeros stand for the attributes and the two deltas, which have been read already.
+                let mut body = vec![0; 3];
+                body.reserve_exact(fields.size());
+                let shape = fields.walk(|_| {}, |piece| body.extend_from_slice(piece))?;
+                Ok((shape, read(Some(&parse_body(&body)?))?))
+            }
+        }
     }
 
     /// Copies the record into memory. Its key, its value and its headers are each cut off at `size_max`.

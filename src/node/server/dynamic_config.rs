@@ -86,6 +86,7 @@ impl DynamicConfigPublisher {
             self.group_coordinator
                 .set_streams_assignment_interval_ms(interval_ms);
         }
+        self.replica_manager.set_check_lists(&now.schema_checks);
         self.replica_manager.fetchers().resize(now.num_replica_fetchers);
         self.replica_manager
             .set_transaction_verification(now.transaction_partition_verification_enable);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use kavka_activity::healing_link::HealingLink;
 use kavka_activity::node_view::{ClientTotals, NodeView};
+use kavka_activity::schema_link::SchemaLink;
 use kavka_api::Broker;
 use kavka_client::{Address, Connector};
 use kavka_concepts::activity::changes::Change;
@@ -41,6 +42,10 @@ impl NodeView for Observation {
 
     fn healing_link(&self) -> Arc<HealingLink> {
         self.broker.healing_link.clone()
+    }
+
+    fn schema_link(&self) -> Arc<SchemaLink> {
+        self.broker.replica_manager.schema_link.clone()
     }
 
     fn may_shut_out(&self, address: Option<IpAddr>) -> bool {

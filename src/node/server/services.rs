@@ -236,6 +236,7 @@ fn build_replica_manager(
     // At the start, the metadata log shows which logs on disk were deleted or moved away in the meantime.
     replica_manager.read_removals_from(plane.raft.clone());
     replica_manager.set_session_timeout_ms(config.broker_session_timeout_ms);
+    replica_manager.set_check_lists(&config.schema_checks);
     replica_manager
 }
 

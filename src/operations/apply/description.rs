@@ -10,7 +10,7 @@ use kavka_cluster_client::internal_retention::is_needed_by_cluster;
 use kavka_concepts::client_quotas::{CLIENT_ID, ClientQuotaEntity, USER};
 use kavka_concepts::maintenance::MAINTENANCE_BROKERS;
 use kavka_concepts::self_healing::JOURNAL;
-use kavka_config::protected_topics::covers;
+use kavka_config::topic_guards::covers;
 use kavka_copying::acls::rules::Acls;
 use kavka_copying::configs::Values;
 use kavka_security::acl::{AccessControlEntry, ResourceType, codes};

@@ -10,8 +10,8 @@ use kavka_cluster_client::mirror_state::TopicEntry;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
 use kavka_concepts::ConfigResource;
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
-use kavka_config::protected_topics::PROTECTED_TOPICS;
-use kavka_config::topic_rules::rule_named_in;
+use kavka_config::topic_guards::protected_topics::PROTECTED_TOPICS;
+use kavka_config::topic_guards::topic_rules::rule_named_in;
 use kavka_protocol::ErrorCode;
 
 pub const POLICY: &str = "cleanup.policy";

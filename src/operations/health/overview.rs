@@ -51,6 +51,7 @@ pub struct Answers {
     pub(crate) backlogs: Backlogs,
     pub(crate) has_ignored_protection: bool,
     pub(crate) has_ignored_rules: bool,
+    pub(crate) has_ignored_checks: bool,
     pub(crate) has_ignored_healing: bool,
     pub(crate) mirrors: Mirrors,
     pub(crate) use_of_new_topics: Option<Usage>,
@@ -145,8 +146,9 @@ pub struct Overview {
     pub backlogs: Backlogs,
     /// True if the cluster's configs name protected topics, but no broker knows that key.
     pub(crate) has_ignored_protection: bool,
-    /// The same for the rules for topics.
+    /// The same for the rules for topics, and for the checks of records.
     pub(crate) has_ignored_rules: bool,
+    pub(crate) has_ignored_checks: bool,
     /// True if the configs ask for self-healing, but no broker can do it.
     pub(crate) has_ignored_healing: bool,
     pub in_maintenance: BTreeSet<i32>,
@@ -241,6 +243,7 @@ impl Overview {
             backlogs: answers.backlogs,
             has_ignored_protection: answers.has_ignored_protection,
             has_ignored_rules: answers.has_ignored_rules,
+            has_ignored_checks: answers.has_ignored_checks,
             has_ignored_healing: answers.has_ignored_healing,
             ..Self::default()
         };

@@ -16,8 +16,9 @@ use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Node, Topic};
 use kavka_concepts::ConfigResource;
 use kavka_concepts::node_report::NodeReport;
 use kavka_concepts::self_healing::SELF_HEALING;
-use kavka_config::protected_topics::PROTECTED_TOPICS;
-use kavka_config::topic_rules::RULE_PREFIX;
+use kavka_config::topic_guards::protected_topics::PROTECTED_TOPICS;
+use kavka_config::topic_guards::schema_checks::CHECK_PREFIX;
+use kavka_config::topic_guards::topic_rules::RULE_PREFIX;
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_protocol::ErrorCode;
 
@@ -77,6 +78,8 @@ pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
         has_ignored_protection: has_ignored(cluster, &brokers, PROTECTED_TOPICS, |it| !it.version.is_empty())
             .await,
         has_ignored_rules: has_ignored(cluster, &brokers, RULE_PREFIX, |it| it.topic_rules.is_some()).await,
+        has_ignored_checks: has_ignored(cluster, &brokers, CHECK_PREFIX, |it| it.schema_checks.is_some())
+            .await,
         has_ignored_healing: has_ignored_healing(cluster, &brokers).await,
         use_of_new_topics: use_of_new_topics(cluster, &brokers, &registrations).await,
         backlogs,

@@ -31,6 +31,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(4);
 /// After a look-up has waited in vain, others fail at once for this long. Else each page would wait again.
 const LOOK_UP_PAUSE: Duration = Duration::from_secs(30);
+const FOLLOWING_TIME: Duration = Duration::from_millis(250);
 /// Some registries quote a whole schema in a message.
 const MESSAGE_CHARS_MAX: usize = 4000;
 /// In a serializer's properties, the login and the token may have this prefix, and `ssl.` keys must have it.
@@ -260,6 +261,28 @@ impl RegistryClient {
         self
     }
 
+    /// Gives all calls the short timeout of a look-up.
+    pub(super) fn impatient(mut self) -> Self {
+        if let WayToRegistry::Remote { instances, .. } = &mut self.0 {
+            for (_, remote) in instances {
+                remote.timeout = LOOK_UP_TIMEOUT;
+            }
+        }
+        self
+    }
+
+    /// Returns when the registry knows all that was registered before the call. No request makes sure of that
+    /// for an outside one, whose instances follow their writer within moments.
+    pub(super) async fn catch_up(&self) -> RegistryCallResult<()> {
+        let WayToRegistry::InProcess(registry, runtime, ..) = self.0.clone() else {
+            tokio::time::sleep(FOLLOWING_TIME).await;
+            return Ok(());
+        };
+        let caught_up = runtime.spawn(async move { registry.catch_up().await }).await;
+        let caught_up = caught_up.map_err(|_| RegistryCallError::Stopped)?;
+        caught_up.map_err(|error| RegistryCallError::of_response(&error.into()))
+    }
+
     pub(super) fn in_process(
         registry: Arc<Registry>,
         runtime: Handle,
@@ -443,11 +466,11 @@ impl RegistryClient {
             body: Default::default(),
             is_forwarded: false,
         };
-        let response = match self.0.clone() {
+        let response = match self.clone().impatient().0 {
             WayToRegistry::Remote {
                 instances,
                 gave_up_at,
-            } => look_up_remotely(instances, &gave_up_at, &request)?,
+            } => look_up_remotely(&instances, &gave_up_at, &request)?,
             WayToRegistry::InProcess(_, runtime, ..) => runtime.block_on(self.exchange(request))?,
         };
         body_of(&response)
@@ -475,9 +498,9 @@ fn body_of<T: DeserializeOwned>(response: &ApiResponse) -> RegistryCallResult<T>
     serde_json::from_slice(&response.body).map_err(|_| RegistryCallError::Foreign(response.status))
 }
 
-/// Like [`first_answer`], but with the short timeout of a look-up, and the pause after one that has failed.
+/// Like [`first_answer`], but with the pause after a look-up that has failed.
 fn look_up_remotely(
-    mut instances: Vec<(String, RemoteRegistry)>,
+    instances: &[(String, RemoteRegistry)],
     gave_up_at: &Mutex<Option<Instant>>,
     request: &ApiRequest,
 ) -> RegistryCallResult<ApiResponse> {
@@ -486,11 +509,8 @@ fn look_up_remotely(
         let (url, reason) = (url.clone(), "it was silent a moment ago".to_owned());
         return Err(RegistryCallError::Unreachable { url, reason });
     }
-    for (_, remote) in &mut instances {
-        remote.timeout = LOOK_UP_TIMEOUT;
-    }
     let began = Instant::now();
-    let answer = first_answer(&instances, request);
+    let answer = first_answer(instances, request);
     if answer.is_err() {
         // A quick failure, such as a refused connection, starts no pause, since trying again costs no time.
         let has_waited = began.elapsed() > LOOK_UP_TIMEOUT / 2;

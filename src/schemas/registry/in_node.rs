@@ -41,7 +41,7 @@ pub struct NodeRegistry {
     ssl_keys: BTreeMap<String, String>,
     login: Option<LoginListener>,
     inter_broker_listener: String,
-    running: watch::Sender<Option<RunningRegistry>>,
+    pub(super) running: watch::Sender<Option<RunningRegistry>>,
 }
 
 impl NodeRegistry {

@@ -14,6 +14,7 @@
 //! copying          the further calls that a mirror makes
 //! envelope         takes a schema out of the JSON of a request or an answer (pure)
 //! look_up          fetches the schema that a record names
+//! checking/        serves the schemas by which the broker of the same node checks records
 //! for_console      lets the console of the same node in, on the conditions of the port
 //! ```
 //!
@@ -30,6 +31,7 @@
 pub mod alone;
 mod api;
 mod auditing;
+mod checking;
 pub mod client;
 mod cluster;
 pub mod copying;
@@ -49,13 +51,15 @@ mod state;
 mod subject;
 
 pub use api::{ApiRequest, ApiResponse, Level};
+pub use checking::SchemaFetcher;
 pub use for_console::{ConsoleGuest, NoAdmission, OwnRegistry};
 pub use in_node::NodeRegistry;
-pub use look_up::{FoundSchema, SchemaChoice, SchemaId};
+pub use look_up::{FoundSchema, SchemaChoice};
 // The simulation runs instances without their ports.
 #[cfg(any(test, feature = "testing"))]
 pub use {
     api::Permissions,
+    checking::serve_from_topic,
     cluster::Identity,
     service::{ForwardFailure, Forwarder, Registry, RegistrySettings},
 };

@@ -4,38 +4,18 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use axum::http::Method;
+use futures_util::FutureExt;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
-use uuid::Uuid;
 
 use super::client::{RegistryCallError, RegistryCallResult, RegistryClient, SchemaText, in_path};
 use super::subject;
+use kavka_record::framing::SchemaId;
 use kavka_schema_formats::{Dependency, Schema, SchemaAge, SchemaType};
 
 const REFERENCES_MAX: usize = 200;
 const TEXT_BYTES_MAX: usize = 8 << 20;
-
-/// Each context counts its own numbers. A GUID means the same schema in all.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum SchemaId {
-    Number(u32),
-    Guid(Uuid),
-}
-
-impl SchemaId {
-    pub fn parse(text: &str) -> Option<Self> {
-        let guid = || Uuid::try_parse(text).ok().map(Self::Guid);
-        text.parse().ok().map(Self::Number).or_else(guid)
-    }
-}
-
-impl fmt::Display for SchemaId {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Number(id) => id.fmt(formatter),
-            Self::Guid(guid) => guid.fmt(formatter),
-        }
-    }
-}
 
 /// The schema with which a user wants to encode.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,12 +35,19 @@ pub struct FoundSchema {
     pub fingerprint: u64,
     /// The name and the type of the first rule that a serializer would run.
     pub write_rule: Option<String>,
+    /// True if a rule turns the whole payload into other bytes, as encryption does.
+    pub is_encoded: bool,
 }
 
-/// The third kind, `migrationRules`, runs only in deserializers.
-fn write_rule_of(rules: &Value) -> Option<String> {
-    let kinds = ["domainRules", "encodingRules"].into_iter();
-    let mut all = kinds.filter_map(|kind| rules[kind].as_array()).flatten();
+/// How a look-up waits for the registry.
+#[derive(Clone, Copy)]
+pub(super) enum Waiting {
+    Blocking,
+    Yielding,
+}
+
+fn write_rule_of(rules: &Value, kinds: &[&str]) -> Option<String> {
+    let mut all = kinds.iter().filter_map(|kind| rules[kind].as_array()).flatten();
     let rule = all.find(|rule| rule["disabled"] != true && rule["mode"] != "READ")?;
     Some(format!("{} of the type {}", rule["name"], rule["type"]))
 }
@@ -95,9 +82,19 @@ impl RegistryClient {
     /// Asks as Confluent's deserializers do: by `subject`, the registry finds the context of a number. The
     /// call blocks.
     pub fn look_up(&self, id: SchemaId, subject: &str) -> RegistryCallResult<FoundSchema> {
-        let schema = self.fetch(id, subject)?;
+        let found = self.find_schema(id, subject, Waiting::Blocking).now_or_never();
+        found.unwrap_or(Err(RegistryCallError::Stopped))
+    }
+
+    pub(super) async fn find_schema(
+        &self,
+        id: SchemaId,
+        subject: &str,
+        waiting: Waiting,
+    ) -> RegistryCallResult<FoundSchema> {
+        let schema = self.fetch(id, subject, waiting).await?;
         let mut referenced = Referenced::default();
-        self.collect_references(&schema, &mut referenced)?;
+        self.collect_references(&schema, &mut referenced, waiting).await?;
         let unusable = |reason: &dyn fmt::Display| {
             RegistryCallError::Unusable(format!("The schema {id} cannot be used: {reason}."))
         };
@@ -111,19 +108,33 @@ impl RegistryClient {
         );
         let parsed = Schema::parse(kind, &schema.text, &dependencies, SchemaAge::Stored)
             .map_err(|error| unusable(&error))?;
-        let (write_rule, mut hasher) = (write_rule_of(&schema.rules), DefaultHasher::new());
+        // The third kind, `migrationRules`, runs only in deserializers.
+        let write_rule = write_rule_of(&schema.rules, &["domainRules", "encodingRules"]);
+        let mut hasher = DefaultHasher::new();
         (schema.type_name(), &schema.text, &referenced.texts, &write_rule).hash(&mut hasher);
         Ok(FoundSchema {
             schema: parsed,
             bytes: schema.text.len() + referenced.bytes + write_rule.as_ref().map_or(0, String::len),
             fingerprint: hasher.finish(),
             write_rule,
+            is_encoded: write_rule_of(&schema.rules, &["encodingRules"]).is_some(),
         })
     }
 
-    fn fetch(&self, id: SchemaId, subject: &str) -> RegistryCallResult<SchemaText> {
+    pub(super) async fn get<T: DeserializeOwned>(
+        &self,
+        target: &str,
+        waiting: Waiting,
+    ) -> RegistryCallResult<T> {
+        match waiting {
+            Waiting::Blocking => self.get_blocking(target),
+            Waiting::Yielding => self.ask(Method::GET, target, None).await,
+        }
+    }
+
+    async fn fetch(&self, id: SchemaId, subject: &str, waiting: Waiting) -> RegistryCallResult<SchemaText> {
         if let SchemaId::Guid(guid) = id {
-            return match self.get_blocking(&format!("/schemas/guids/{guid}")) {
+            return match self.get(&format!("/schemas/guids/{guid}"), waiting).await {
                 // This is no outage: a registry without the route still knows numbers.
                 Err(RegistryCallError::Foreign(404)) => Err(RegistryCallError::Refused {
                     status: 404,
@@ -133,17 +144,37 @@ impl RegistryClient {
                 answer => answer,
             };
         }
+        self.get_for_subject(&format!("/schemas/ids/{id}"), subject, waiting)
+            .await
+    }
+
+    /// `target` has the number of a schema, whose context the registry finds by `subject`.
+    pub(super) async fn get_for_subject<T: DeserializeOwned>(
+        &self,
+        target: &str,
+        subject: &str,
+        waiting: Waiting,
+    ) -> RegistryCallResult<T> {
         let names_context = subject::context_of(subject) != subject::DEFAULT_CONTEXT;
-        match self.get_blocking(&format!("/schemas/ids/{id}?subject={}", in_path(subject)?)) {
+        let sign = if target.contains('?') { '&' } else { '?' };
+        match self
+            .get(&format!("{target}{sign}subject={}", in_path(subject)?), waiting)
+            .await
+        {
             // A registry may look only in that subject, and not all writers name theirs after the topic.
             Err(RegistryCallError::Refused { status: 404, .. }) if !names_context => {
-                self.get_blocking(&format!("/schemas/ids/{id}"))
+                self.get(target, waiting).await
             }
             answer => answer,
         }
     }
 
-    fn collect_references(&self, schema: &SchemaText, referenced: &mut Referenced) -> RegistryCallResult<()> {
+    async fn collect_references(
+        &self,
+        schema: &SchemaText,
+        referenced: &mut Referenced,
+        waiting: Waiting,
+    ) -> RegistryCallResult<()> {
         for reference in schema.references() {
             if !referenced.seen.insert(reference.to_string()) {
                 continue;
@@ -153,10 +184,10 @@ impl RegistryClient {
                 return Err(RegistryCallError::Unusable(reason.to_owned()));
             }
             let (subject, version) = (in_path(&reference.subject)?, reference.version);
-            let other: SchemaText =
-                self.get_blocking(&format!("/subjects/{subject}/versions/{version}?deleted=true"))?;
+            let target = format!("/subjects/{subject}/versions/{version}?deleted=true");
+            let other: SchemaText = self.get(&target, waiting).await?;
             referenced.bytes += other.text.len();
-            self.collect_references(&other, referenced)?;
+            Box::pin(self.collect_references(&other, referenced, waiting)).await?;
             referenced.texts.push((reference.name.clone(), other.text));
         }
         Ok(())

@@ -62,6 +62,7 @@ impl RegistrySettings {
                 name: "_schemas".to_owned(),
                 replication_factor: 3,
                 may_have_fewer_replicas: true,
+                may_be_created: true,
             },
             group: "schema-registry".to_owned(),
             identity,
@@ -145,6 +146,15 @@ impl Registry {
             never = take_part => never,
             never = self.keep_sequence_alive() => never,
         }
+    }
+
+    /// Like [`Self::run`], for an instance that only reads.
+    pub(crate) async fn follow(&self) -> Infallible {
+        self.store.follow().await
+    }
+
+    pub(crate) async fn catch_up(&self) -> RegistryResult<()> {
+        self.store.caught_up().await.map(drop)
     }
 
     pub(crate) async fn leave(&self) {

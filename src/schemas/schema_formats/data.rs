@@ -17,6 +17,7 @@ pub(super) const LEVELS_MAX: usize = 100;
 const STEPS_MAX: usize = 32_000_000;
 /// Once the path in an error has this length, its outer steps are replaced by an ellipsis.
 const PATH_BYTES_MAX: usize = 200;
+const TOO_MUCH_WORK: &str = "The value takes too much work with this schema";
 
 pub(super) type Fallible<T = ()> = Result<T, DataError>;
 
@@ -43,11 +44,14 @@ struct Fault {
     /// sentence.
     path: Option<String>,
     text: String,
+    /// What was found in the place of what `text` asks for.
+    given: Option<String>,
 }
 
 impl Display for Fault {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = &self.text;
+        let given = self.given.as_ref().map(|given| format!(", not {given}"));
+        let text = self.text.clone() + &given.unwrap_or_default();
         match self.path.as_deref() {
             None => write!(out, "{text}."),
             Some("") => write!(out, "The value {text}."),
@@ -66,6 +70,7 @@ impl DataError {
         Self(Box::new(Fault {
             path: Some(String::new()),
             text: predicate.into(),
+            given: None,
         }))
     }
 
@@ -74,6 +79,7 @@ impl DataError {
         Self(Box::new(Fault {
             path: None,
             text: sentence.into(),
+            given: None,
         }))
     }
 
@@ -86,12 +92,24 @@ impl DataError {
             Value::List(_) => "an array".to_owned(),
             Value::Object(_) => "an object".to_owned(),
         };
-        Self::new(format!("needs {what}, not {given}"))
+        let mut error = Self::new(format!("needs {what}"));
+        error.0.given = Some(given);
+        error
+    }
+
+    /// For those who may not read the record.
+    pub(super) fn without_value(mut self) -> Self {
+        self.0.given = None;
+        self
     }
 
     /// True if it is of no use to try another branch of the schema.
     pub(super) fn is_fatal(&self) -> bool {
         self.0.path.is_none()
+    }
+
+    pub(super) fn is_out_of_work(&self) -> bool {
+        self.0.text == TOO_MUCH_WORK
     }
 
     pub(super) fn path_length(&self) -> usize {
@@ -134,6 +152,19 @@ pub(super) fn cut_off() -> DataError {
     DataError::new("is cut off or malformed")
 }
 
+pub(super) fn utf8(bytes: &[u8]) -> Fallible<&str> {
+    str::from_utf8(bytes).map_err(|_| DataError::new("is not valid UTF-8"))
+}
+
+/// Most texts are short and ASCII, and this tells that several times as fast as `utf8`.
+#[inline]
+pub(super) fn check_utf8(bytes: &[u8]) -> Fallible {
+    match bytes.is_ascii() {
+        true => Ok(()),
+        false => utf8(bytes).map(drop),
+    }
+}
+
 pub(super) fn undefined() -> DataError {
     DataError::fatal("A type of the schema is not defined")
 }
@@ -172,9 +203,26 @@ impl Work {
         Self(bytes.saturating_mul(64).saturating_add(512).min(STEPS_MAX))
     }
 
+    /// The budget for checking a record. Its fixed part must suffice for a small value that is tried against
+    /// many branches, so the caller bounds the sum of a batch.
+    pub(super) fn for_check(bytes: usize, steps_max: usize) -> Self {
+        Self(
+            bytes
+                .saturating_mul(64)
+                .saturating_add(100_000)
+                .min(STEPS_MAX)
+                .min(steps_max),
+        )
+    }
+
+    pub(super) fn left(&self) -> usize {
+        self.0
+    }
+
+    #[inline]
     pub(super) fn spend(&mut self, steps: usize) -> Fallible {
         let left = self.0.checked_sub(steps);
-        self.0 = left.ok_or_else(|| DataError::fatal("The value takes too much work with this schema"))?;
+        self.0 = left.ok_or_else(|| DataError::fatal(TOO_MUCH_WORK))?;
         Ok(())
     }
 }
@@ -221,10 +269,7 @@ impl<'a> Output<'a> {
 
     pub(super) fn string(&mut self, bytes: &[u8]) -> Fallible {
         self.check_room(bytes.len())?;
-        quote(
-            self.text,
-            str::from_utf8(bytes).map_err(|_| DataError::new("is not valid UTF-8"))?,
-        );
+        quote(self.text, utf8(bytes)?);
         Ok(())
     }
 
@@ -318,6 +363,7 @@ pub(super) fn read_float<T: FromStr + Into<f64> + Copy>(text: Option<&str>, valu
     number.ok_or_else(|| DataError::needs(format_args!("a float of {} bits", 8 * size_of::<T>()), value))
 }
 
+#[inline]
 pub(super) fn varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {

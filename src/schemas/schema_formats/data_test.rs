@@ -77,6 +77,89 @@ fn mutated_records_keep_all_promises() {
 }
 
 #[test]
+fn check_names_the_field_and_quotes_no_value() {
+    let [avro, protobuf, json] = samples();
+    let required = parse(
+        SchemaType::Protobuf,
+        "message A { required int32 a = 1; optional int32 b = 2; }",
+    );
+    let nulls = parse(SchemaType::Avro, r#"{"type":"array","items":"null"}"#);
+    for (schema, bytes, expected) in [
+        (
+            &avro,
+            &b"\x02\x02\x04\x01"[..],
+            "The field items[0].price is cut off or malformed.",
+        ),
+        (
+            &avro,
+            b"\x02\0\0\0\x02\x02k\x06\x02\xff",
+            "The field tags[0] is not valid UTF-8.",
+        ),
+        (
+            &avro,
+            b"\x02\0\0\0\0\0\0!",
+            "The value has 1 byte more than its schema describes.",
+        ),
+        (
+            &nulls,
+            b"\xfe\xff\xff\xff\x0f\0",
+            "The value takes too much work with this schema.",
+        ),
+        (
+            &protobuf,
+            b"\0\xf8\x07\x05",
+            "The value has a field number 127, which the schema lacks.",
+        ),
+        (
+            &protobuf,
+            b"\0\x1a\0\x1a\x02\x08\x01",
+            "The field items[1].weight has another type than in the schema.",
+        ),
+        (
+            &protobuf,
+            b"\0\x32\x03abc",
+            "The field codes is cut off or malformed.",
+        ),
+        (
+            &protobuf,
+            b"\x08\x01",
+            "The message indexes are cut off or malformed.",
+        ),
+        (&required, b"\0\x10\x01", "The field a is required but missing."),
+        (
+            &json,
+            br#"{"id":1,"code":"secret"}"#,
+            "The field code may have at most 5 characters, not 6.",
+        ),
+        (
+            &json,
+            br#"{"id":1,"state":"secret"}"#,
+            "The field state needs one of NEW, PAID.",
+        ),
+        (
+            &json,
+            br#"{"id":1} // a comment"#,
+            "The value is not valid JSON near line 1, column 10.",
+        ),
+    ] {
+        assert_eq!(
+            schema.check(bytes, usize::MAX).0.unwrap_err().to_string(),
+            expected
+        );
+    }
+}
+
+#[test]
+fn check_that_is_cut_short_has_spent_all_that_it_was_given() {
+    let nulls = parse(SchemaType::Avro, r#"{"type":"array","items":"null"}"#);
+    let outcome = |steps_max| {
+        let (outcome, steps) = nulls.check(b"\x64\0", steps_max);
+        (outcome.is_ok(), steps)
+    };
+    assert_eq!([outcome(20), outcome(100)], [(false, 20), (true, 50)]);
+}
+
+#[test]
 fn avro_takes_defaults_and_other_spellings_and_names_what_is_wrong() {
     let [avro, ..] = samples();
     check_table(

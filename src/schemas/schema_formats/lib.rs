@@ -1,4 +1,5 @@
-//! Parses, prints and compares the schemas of Avro, Protobuf and JSON Schema, and converts records. Pure.
+//! Parses, prints and compares the schemas of Avro, Protobuf and JSON Schema, and converts or checks
+//! records. Pure.
 //!
 //! `value` reads the JSON in which Avro and JSON Schema are written. `walk` has what all comparisons share.
 //! `data`, `clock` and `decimal` serve to turn records into JSON and back. Schemas and records come from
@@ -169,6 +170,47 @@ impl Schema {
         Ok(message)
     }
 
+    /// Says why the bytes that follow the magic byte and the id do not fit, without quoting their values.
+    /// Also returns the steps that it has taken, each about one look-up in a map. If it needs more than
+    /// `steps_max`, it fails, and returns at least that many.
+    pub fn check(&self, bytes: &[u8], steps_max: usize) -> (Result<(), DataError>, usize) {
+        let mut work = Work::for_check(bytes.len(), steps_max);
+        let budget = work.left();
+        let (outcome, matching_steps) = match &self.parsed {
+            Parsed::Avro(schema) => (schema.check(bytes, &mut work), 0),
+            Parsed::Protobuf(schema) => (schema.check(bytes, &mut work), 0),
+            Parsed::Json(schema) => schema.check(bytes, &mut work),
+        };
+        let is_spent = outcome.as_ref().is_err_and(DataError::is_out_of_work);
+        let steps = if is_spent { budget } else { budget - work.left() };
+        // Matching is charged by its worst case, which is rare.
+        (
+            outcome.map_err(DataError::without_value),
+            steps + matching_steps / 16,
+        )
+    }
+
+    /// Does the work that the first check would otherwise do. Returns about the memory that this adds,
+    /// beyond what grows with the schema's text.
+    pub fn prepare_checks(&self) -> usize {
+        match &self.parsed {
+            Parsed::Json(schema) => schema.patterns().bytes(),
+            _ => {
+                let _ = self.check(&[], 0);
+                0
+            }
+        }
+    }
+
+    /// True if Confluent's serializers may take `name` for the name of a record of this schema.
+    pub fn has_record_name(&self, name: &str) -> bool {
+        match &self.parsed {
+            Parsed::Avro(schema) => schema.record_name() == Some(name),
+            Parsed::Protobuf(schema) => schema.has_message(name),
+            Parsed::Json(schema) => schema.title() == Some(name),
+        }
+    }
+
     /// The names and values that [`Reading::only_defaults`] may leave out, one on each line.
     pub fn words_of_defaults(&self) -> String {
         match &self.parsed {
@@ -190,7 +232,8 @@ impl Schema {
             Parsed::Json(schema) => {
                 // The text is sent as it is. `read_json` tolerates comments, so `decode` checks it strictly.
                 self.decode(json.as_bytes(), &mut String::new())?;
-                schema.validate(&value, work)?;
+                let (outcome, _) = schema.validate(&value, &mut { work });
+                outcome?;
                 plain(json.into())
             }
         };

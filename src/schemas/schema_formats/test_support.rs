@@ -127,15 +127,29 @@ pub fn check_record(schema: &Schema, bytes: &[u8]) {
     if schema.decode_with(bytes, view, &mut raw).is_ok() {
         assert!(schema.kind() == SchemaType::Json || read(&raw).is_some(), "{raw}");
     }
-    let Ok(message) = schema.decode(bytes, &mut json) else {
+    let check = |bytes: &[u8]| schema.check(bytes, usize::MAX).0.map_err(|why| why.to_string());
+    let (checked, decoded) = (check(bytes), schema.decode(bytes, &mut json));
+    if let (Ok(()), Err(why)) = (&checked, &decoded) {
+        // Only the limits of the JSON may keep a record that fits from being shown.
+        let limits = ["decimal", "JSON", "nested", "too much work"];
+        assert!(limits.iter().any(|word| why.to_string().contains(word)), "{why}");
+    }
+    let Ok(message) = decoded else {
         return;
     };
+    let has_unknown_fields = schema.kind() == SchemaType::Protobuf && json.contains("\"@unknown\":");
+    match schema.kind() {
+        SchemaType::Avro => assert_eq!(checked, Ok(()), "{json}"),
+        SchemaType::Protobuf => assert!(checked.is_err() || !has_unknown_fields, "{json}"),
+        SchemaType::Json => assert_eq!(checked.is_ok(), encode(&json, None).is_ok(), "{json}"),
+    }
     // A record that can be decoded must keep its value if it is encoded and decoded again.
     let value = read(&json);
     match encode(&json, message) {
         Ok(encoded) => {
             assert_eq!(schema.decode(&encoded, &mut again).ok(), Some(message), "{json}");
             assert_eq!(read(&again), value);
+            assert!(has_unknown_fields || check(&encoded).is_ok(), "{json}");
             assert_eq!(encode(&again, message), Ok(encoded), "{json}");
         }
         // A JSON Schema is not checked on reading.

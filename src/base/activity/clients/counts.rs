@@ -1,14 +1,15 @@
 //! Counts what a connection or an application has done. Pure.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use kavka_concepts::activity::clients::{TopicUse, Traffic};
+use kavka_concepts::activity::clients::{TopicUse, Traffic, UnfitRecords};
 
 const PERIOD_MS: i64 = 30_000;
 /// What an entry takes besides its name, with the spare room of its collection.
 const TOPIC_BYTES: usize = 224;
 const GROUP_BYTES: usize = 64;
+pub(super) const REASON_BYTES_MAX: usize = 512;
 /// A producer that is made for one message is done within these, even with a login and retries.
 const BRIEF_MS: i64 = 5000;
 const BRIEF_REQUESTS: u64 = 30;
@@ -78,7 +79,8 @@ pub(super) struct Counts {
     /// Each has a meter for each `Access`.
     pub topics: HashMap<Arc<str>, [Meter; 2], foldhash::fast::RandomState>,
     pub groups: BTreeSet<String>,
-    /// The memory of `topics` and `groups`.
+    pub unfit: BTreeMap<Arc<str>, UnfitRecords>,
+    /// The memory of `topics`, `groups` and `unfit`.
     pub bytes: usize,
 }
 
@@ -106,6 +108,14 @@ impl Counts {
         }
     }
 
+    pub fn add_unfit(&mut self, topic: &Arc<str>, unfit: &UnfitRecords) {
+        let sum = self.unfit.entry(topic.clone()).or_insert_with(|| {
+            self.bytes += TOPIC_BYTES + REASON_BYTES_MAX;
+            UnfitRecords::default()
+        });
+        sum.add(unfit);
+    }
+
     pub fn add_topics(&mut self, other: &Self) {
         for (topic, meters) in &other.topics {
             for (sum, meter) in self.meters_of(topic).iter_mut().zip(meters) {
@@ -119,6 +129,10 @@ impl Counts {
         self.requests.add(other.requests);
         self.has_acted_as_node |= other.has_acted_as_node;
         self.add_topics(other);
+        other
+            .unfit
+            .iter()
+            .for_each(|(topic, unfit)| self.add_unfit(topic, unfit));
         other.groups.iter().for_each(|group| self.add_group(group));
     }
 
@@ -128,6 +142,7 @@ impl Counts {
             topic: topic.to_string(),
             written: written.traffic(first_ms, now_ms),
             read: read.traffic(first_ms, now_ms),
+            unfit: self.unfit.get(topic).cloned(),
         }));
         uses.sort_unstable_by(|one, other| one.topic.cmp(&other.topic));
         uses

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
@@ -10,7 +10,9 @@ use super::counts::Counts;
 use super::origins::Origins;
 use super::tally::{Tally, TallyState};
 use crate::bounds::{Remembered, cut_name, payer, to_forget};
-use kavka_concepts::activity::clients::{Application, ApplicationId, ClientsQuestion, Growth, NodeClients};
+use kavka_concepts::activity::clients::{
+    Application, ApplicationId, ClientsQuestion, Growth, NodeClients, UnfitRecords,
+};
 use kavka_io::clock::Clock;
 use kavka_security::sasl::scram::CredentialId;
 
@@ -19,6 +21,8 @@ const PAST_BYTES_MAX: usize = 16 << 20;
 const APPLICATION_BYTES: usize = 1024;
 /// A connection counts as unused after this time without a request.
 const UNUSED_MS: i64 = 15_000;
+/// An application counts as a writer of unfit records for this long after the last one.
+const UNFIT_MS: i64 = 600_000;
 
 pub struct ClientTable {
     started_ms: i64,
@@ -28,6 +32,7 @@ pub struct ClientTable {
     state: Mutex<TableState>,
     /// The memory of the topics and groups in all open tallies.
     pub(super) open_bytes: AtomicUsize,
+    pub(super) last_unfit_ms: AtomicI64,
 }
 
 /// A clone copies only pointers, so a question keeps new connections waiting for no longer than that.
@@ -53,6 +58,7 @@ impl ClientTable {
             topic_exists: Box::new(topic_exists),
             state: Mutex::default(),
             open_bytes: AtomicUsize::new(0),
+            last_unfit_ms: AtomicI64::new(0),
         })
     }
 
@@ -151,6 +157,22 @@ impl ClientTable {
             growth.unused_writers = growth.unused_writers.min(growth.unused);
         }
         growing
+    }
+
+    /// Who has lately written records that fit no schema, and to which topic. The latest comes first.
+    pub fn unfit_writers(&self, now_ms: i64) -> Vec<(ApplicationId, String, UnfitRecords)> {
+        let mut writers = Vec::new();
+        if now_ms - self.last_unfit_ms.load(Ordering::Relaxed) > UNFIT_MS {
+            return writers;
+        }
+        for application in self.answer(&ClientsQuestion::default(), now_ms).applications {
+            for used in application.topics {
+                let unfit = used.unfit.filter(|it| now_ms - it.last_ms <= UNFIT_MS);
+                writers.extend(unfit.map(|unfit| (application.id.clone(), used.topic, unfit)));
+            }
+        }
+        writers.sort_by_key(|(.., unfit)| -unfit.last_ms);
+        writers
     }
 
     /// The caller removes what its user may not describe.

@@ -9,10 +9,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::counts::{Access, Counts};
+use super::counts::{Access, Counts, REASON_BYTES_MAX};
 use super::table::ClientTable;
-use crate::bounds::cut_name;
-use kavka_concepts::activity::clients::ApplicationId;
+use crate::bounds::{cut, cut_name};
+use kavka_concepts::activity::clients::{ApplicationId, UnfitRecords};
 use kavka_security::sasl::scram::CredentialId;
 
 /// Once all tallies together hold this much, one that is not small hands its counts over instead of growing.
@@ -145,6 +145,16 @@ impl Tally {
                 counts.meters_of(topic)[access as usize].count(bytes as u64, now_ms);
             }),
         }
+    }
+
+    pub fn count_unfit(&self, topic: &Arc<str>, mut unfit: UnfitRecords) {
+        unfit.reason = cut(&unfit.reason, REASON_BYTES_MAX).into();
+        self.table.last_unfit_ms.store(unfit.last_ms, Ordering::Relaxed);
+        self.grow(&mut self.state.lock(), |counts| {
+            // Only the topics that have meters are listed.
+            counts.meters_of(topic);
+            counts.add_unfit(topic, &unfit);
+        });
     }
 
     pub fn note_group(&self, group: &str) {

@@ -189,6 +189,9 @@ fn add_up(topics: &mut Vec<TopicUse>) {
         if is_same {
             whole.written = whole.written.into_iter().chain(part.written).reduce(added);
             whole.read = whole.read.into_iter().chain(part.read).reduce(added);
+            if let Some(unfit) = &part.unfit {
+                whole.unfit.get_or_insert_default().add(unfit);
+            }
         }
         is_same
     });

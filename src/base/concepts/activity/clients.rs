@@ -76,6 +76,31 @@ pub struct TopicUse {
     pub written: Option<Traffic>,
     /// A consumer that waits for records is a reader too, with a total of 0.
     pub read: Option<Traffic>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unfit: Option<UnfitRecords>,
+}
+
+/// The records that have failed the check against their schemas.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UnfitRecords {
+    /// Those that were only counted.
+    pub stored: u64,
+    pub refused: u64,
+    pub last_ms: i64,
+    /// That of one of the latest.
+    pub reason: String,
+}
+
+impl UnfitRecords {
+    pub fn add(&mut self, other: &Self) {
+        self.stored = self.stored.saturating_add(other.stored);
+        self.refused = self.refused.saturating_add(other.refused);
+        if other.last_ms >= self.last_ms {
+            self.last_ms = other.last_ms;
+            self.reason.clone_from(&other.reason);
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]

@@ -41,6 +41,7 @@ const BROKER_KEY_STARTS: &[&str] = &[
     "kavka.durable.",
     "kavka.log.scrub.",
     "kavka.remote.cache.",
+    "kavka.schema.check.",
     "log.clean",
     "log.flush.",
     "log.index.",

@@ -37,7 +37,12 @@ const OF_NODE: [&str; 6] = [
     "min.insync.replicas",
 ];
 /// Each key that begins like this is about a safeguard.
-const OWN_STEMS: [&str; 3] = ["kavka.audit", "kavka.protect", "kavka.topic"];
+const OWN_STEMS: [&str; 4] = [
+    "kavka.audit",
+    "kavka.protect",
+    "kavka.schema.check",
+    "kavka.topic",
+];
 /// The ports of the console and the registry, by their names in a key, and the keys of their addresses.
 const WEB_PORTS: [(&str, &str); 2] = [
     ("console", "kavka.console.listener"),

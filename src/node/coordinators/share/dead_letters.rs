@@ -17,7 +17,7 @@ use super::service::SharePartitionService;
 use super::share_partition::SharePartition;
 use super::window::{Cause, DeadLetter};
 use kavka_concepts::node_report::DeadLetterObstacle;
-use kavka_config::KafkaConfig;
+use kavka_config::{KafkaConfig, TAKES_DEAD_LETTERS};
 use kavka_log::FetchIsolation;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -29,7 +29,6 @@ use kavka_record::{BatchBuilder, BatchOptions, HeaderRef, RecordError, check_crc
 use kavka_replica::TopicIdPartition;
 use kavka_telemetry::{info, warn};
 
-const TOPIC_SWITCH: &str = "errors.deadletterqueue.group.enable";
 const LETTERS_IN_BATCH_MAX: usize = 1000;
 /// A batch grows beyond this size only for a single large record.
 const BATCH_BYTES: usize = 1024 * 1024;
@@ -77,7 +76,7 @@ pub(super) fn check_topic(
     }
     let overrides = image.configs.topic_overrides(name);
     let is_enabled = overrides
-        .get(TOPIC_SWITCH)
+        .get(TAKES_DEAD_LETTERS)
         .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
     let may_create: bool = config
         .get("errors.deadletterqueue.auto.create.topics.enable")
@@ -85,7 +84,7 @@ pub(super) fn check_topic(
     let (error, obstacle) = match image.topics.by_name(name) {
         None if !may_create => (unfit(name, "does not exist"), DeadLetterObstacle::TopicMissing),
         Some(_) if !is_enabled => (
-            unfit(name, &format!("needs {TOPIC_SWITCH}=true")),
+            unfit(name, &format!("needs {TAKES_DEAD_LETTERS}=true")),
             DeadLetterObstacle::TopicNotEnabled,
         ),
         _ => return Ok(()),
@@ -252,7 +251,10 @@ impl LetterWriter {
                 .with_name(StrBytes::from_static_str(name))
                 .with_value(Some(StrBytes::from_static_str(value)))
         };
-        let configs = [(TOPIC_SWITCH, "true"), ("message.timestamp.type", "CreateTime")];
+        let configs = [
+            (TAKES_DEAD_LETTERS, "true"),
+            ("message.timestamp.type", "CreateTime"),
+        ];
         let topic = CreatableTopic::default()
             .with_name(TopicName(StrBytes::from_string(name.to_owned())))
             .with_num_partitions(-1)

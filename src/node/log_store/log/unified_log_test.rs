@@ -850,7 +850,7 @@ fn batch_gets_its_offsets_and_append_time_when_it_is_appended_and_not_when_it_is
         ("compression.type", "lz4"),
     ]);
     let (log, allowance) = (&fixture.log, kavka_record::effort::Allowance::unlimited());
-    let slow = log.validate(batch(2, 10, NOW), AppendOrigin::Client, NOW - 5, &allowance);
+    let slow = log.validate(batch(2, 10, NOW), AppendOrigin::Client, NOW - 5, &allowance, None);
     fixture.append(&batch(3, 10, NOW));
     let info = log
         .append_validated(slow, 4, NOW + 1, &TransactionCheck::default())

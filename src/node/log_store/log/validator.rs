@@ -4,6 +4,8 @@
 //! records and makes a new header, without copying or allocating. It copies the batch only if the topic
 //! demands another codec or LogAppendTime, or if the header has a wrong largest timestamp.
 //!
+//! An [`Inspector`] sees the records during the same walk, so that a batch is inflated only once.
+//!
 //! Sequences and producer epochs are checked in `producer_state`.
 
 use std::fmt;
@@ -20,9 +22,9 @@ use kavka_record::reader::RecordReader;
 use kavka_record::writer::{BatchWriter, Written};
 use kavka_record::{
     BatchHeader, BatchOptions, Batches, COMPRESSION_CODEC_MASK, CONTROL_MASK, CRC_OFFSET,
-    DELETE_HORIZON_MASK, InvalidRecord, NO_TIMESTAMP, RECORD_BATCH_OVERHEAD, RecordError, RecordShape,
-    TIMESTAMP_TYPE_MASK, TRANSACTIONAL_MASK, TimestampType, crc_is_valid, record_timestamp, walk_inflated,
-    walk_payload,
+    DELETE_HORIZON_MASK, InvalidRecord, NO_TIMESTAMP, RECORD_BATCH_OVERHEAD, RawRecord, RecordError,
+    RecordShape, TIMESTAMP_TYPE_MASK, TRANSACTIONAL_MASK, TimestampType, crc_is_valid, record_timestamp,
+    walk_inflated, walk_payload,
 };
 
 /// An error names at most this many refused records. A compressed batch can hold far more.
@@ -30,6 +32,25 @@ pub const RECORD_ERRORS_MAX: usize = 100_000;
 /// What each byte of the batch costs of an `Allowance`: for its checksum, for walking over it and for writing
 /// it.
 const WORK_PER_STORED_BYTE: u64 = 2;
+
+/// A larger record of a compressed batch is not shown to an inspector.
+pub const INSPECTED_BYTES_MAX: usize = 32 << 20;
+
+/// Judges the contents of the records of one batch.
+pub trait Inspector {
+    /// A batch may be walked several times, and this is called before each.
+    fn begin(&mut self);
+
+    /// Returns the reason if the record must be refused. The record is `None` if it is too large.
+    fn inspect(
+        &mut self,
+        record: Option<&RawRecord<'_>>,
+        allowance: &Allowance,
+    ) -> Result<Option<String>, RecordError>;
+
+    /// Is called if no record was refused, and fails if some could not be judged.
+    fn conclude(&mut self) -> Result<(), ValidationError>;
+}
 
 /// What the topic's configuration demands of an append.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -126,6 +147,12 @@ pub enum ValidationError {
     /// UNKNOWN_SERVER_ERROR, which Kafka answers for damaged compressed data.
     #[error("{0}")]
     Unexpected(String),
+    /// The inspector has asked for a schema. The caller waits for that, and validates the batch again.
+    #[error("a schema is being looked up")]
+    SchemaAwaited,
+    /// The inspector cannot get a schema now, so the producer must try again.
+    #[error("{0}")]
+    RegistryUnavailable(String),
 }
 
 impl ValidationError {
@@ -175,6 +202,7 @@ pub fn validate(
     now_ms: i64,
     origin: AppendOrigin,
     allowance: &Allowance,
+    inspector: Option<&mut dyn Inspector>,
 ) -> Result<ValidatedRecords, ValidationError> {
     allowance.spend(records.len() as u64 * WORK_PER_STORED_BYTE)?;
     let (header, batch) = single_batch_of(records, config, origin)?;
@@ -184,14 +212,20 @@ pub fn validate(
     // The batch keeps its payload unless the topic demands another codec. Control records are never
     // compressed.
     let in_place = source == target || (source == Compression::None && header.is_control());
-    let checker = RecordChecker::new(&header, config, now_ms);
+    let checker = || RecordChecker::new(&header, config, now_ms);
     let meter = EffortMeter::for_reading(allowance, source);
+    let stays_compressed = in_place && source != Compression::None;
+    let inspected = inspector.map(|inspector| inspect(checker(), &batch, stays_compressed, meter, inspector));
+    let inspected_max_timestamp = inspected.transpose()?;
     if !in_place {
         let meter = meter.and_writing(target, config.compression_level);
         let reader = RecordReader::limited(&batch, Some(meter), config.max_decompressed_message_bytes)?;
-        return rewrite(checker, reader, first_offset, target);
+        return rewrite(checker(), reader, first_offset, target);
     }
-    let max_timestamp = check_in_place(checker, &batch[RECORD_BATCH_OVERHEAD..], source, meter)?;
+    let max_timestamp = match inspected_max_timestamp {
+        Some(timestamp) => timestamp,
+        None => check_in_place(checker(), &batch[RECORD_BATCH_OVERHEAD..], source, meter)?,
+    };
     Ok(assign(
         &header,
         batch,
@@ -224,16 +258,35 @@ fn check_in_place<'a>(
             checker.check_partial(shape)
         })?;
     }
-    // The records of a compressed batch must have the offsets 0, 1, 2 and so on. Otherwise Kafka tries to
-    // rebuild the batch and fails with this error, because it has skipped the keys and values. It ignores the
-    // offsets in an uncompressed batch.
-    let compressed = source != Compression::None;
-    if compressed && checker.offsets_out_of_order && checker.errors.is_empty() {
-        return Err(ValidationError::Unexpected(
-            "key is skipped in PartialDefaultRecord".to_string(),
-        ));
+    checker.finish(source != Compression::None)
+}
+
+/// Like `check_in_place`, but it also shows each record to `inspector`.
+fn inspect<'a>(
+    mut checker: RecordChecker<'_>,
+    batch: &'a [u8],
+    stays_compressed: bool,
+    meter: EffortMeter<'a>,
+    inspector: &mut dyn Inspector,
+) -> Result<i64, ValidationError> {
+    let (allowance, size_max) = (meter.allowance, checker.config.max_decompressed_message_bytes);
+    let mut reader = RecordReader::limited(batch, Some(meter), size_max)?;
+    inspector.begin();
+    while let Some(record) = reader.next_record()? {
+        let (shape, refusal) = record.read_whole(INSPECTED_BYTES_MAX, allowance, |it| {
+            inspector.inspect(it, allowance)
+        })?;
+        match refusal {
+            Some(reason) => {
+                checker.refuse(format_args!("{reason}"));
+                checker.index += 1;
+            }
+            None if stays_compressed => checker.check_partial(&shape),
+            None => checker.check_full(&shape),
+        }
     }
-    checker.finish()
+    let max_timestamp = checker.finish(stays_compressed)?;
+    inspector.conclude().map(|()| max_timestamp)
 }
 
 /// Checks each batch, and that there is exactly one. As in Kafka, an incomplete batch at the end is ignored.
@@ -459,8 +512,16 @@ impl<'a> RecordChecker<'a> {
     }
 
     /// Returns the largest timestamp, or the errors if any record was refused.
-    fn finish(self) -> Result<i64, ValidationError> {
+    fn finish(self, stays_compressed: bool) -> Result<i64, ValidationError> {
         if self.errors.is_empty() {
+            // The records of a compressed batch must have the offsets 0, 1, 2 and so on. Otherwise Kafka
+            // tries to rebuild the batch and fails with this error, because it has skipped the keys and
+            // values. It ignores the offsets in an uncompressed batch.
+            if stays_compressed && self.offsets_out_of_order {
+                return Err(ValidationError::Unexpected(
+                    "key is skipped in PartialDefaultRecord".to_string(),
+                ));
+            }
             return Ok(self.max_timestamp);
         }
         if self.timestamp_refused {
@@ -584,7 +645,8 @@ fn rewrite(
         };
         checker.check_full(&shape);
     }
-    checker.finish()?;
+    let stays_compressed = false;
+    checker.finish(stays_compressed)?;
     let records = match writer.finish()? {
         Written::Batch(records) => records,
         Written::TooLarge(size) => {

@@ -52,6 +52,7 @@ fn client(records: &Bytes, config: &ValidatorConfig) -> Result<ValidatedRecords,
         NOW,
         AppendOrigin::Client,
         &Allowance::unlimited(),
+        None,
     )
 }
 
@@ -132,6 +133,7 @@ fn error_name(error: &ValidationError) -> &'static str {
         ValidationError::InvalidTimestamp { .. } => "INVALID_TIMESTAMP",
         ValidationError::RecordTooLarge(_) => "MESSAGE_TOO_LARGE",
         ValidationError::Unexpected(_) => "UNKNOWN_SERVER_ERROR",
+        ValidationError::SchemaAwaited | ValidationError::RegistryUnavailable(_) => "NOT_ENOUGH_REPLICAS",
     }
 }
 
@@ -242,6 +244,7 @@ fn vectors_of_kafkas_validator_get_the_same_answers() {
             NOW,
             vector.origin,
             &Allowance::unlimited(),
+            None,
         ) {
             Ok(validated) => {
                 accepted += 1;
@@ -301,6 +304,7 @@ fn offset_assigned_afterwards_gives_what_validating_with_it_gives() {
             NOW,
             AppendOrigin::Client,
             &Allowance::unlimited(),
+            None,
         )
         .unwrap();
         validated.assign_first_offset(100);
@@ -350,7 +354,8 @@ fn base_offset_other_than_zero_from_a_client_is_refused() {
             &config(),
             NOW,
             AppendOrigin::Coordinator,
-            &Allowance::unlimited()
+            &Allowance::unlimited(),
+            None
         )
         .is_ok()
     );
@@ -469,8 +474,8 @@ proptest! {
         let batch = with_crc([&header.encode()[..], &payload[..]].concat());
         for compression in [None, Some(Compression::ALL[target])] {
             let config = ValidatorConfig { compression, ..config() };
-            let _ = validate(&batch, 100, &config, NOW, AppendOrigin::Client, &Allowance::unlimited());
-            let _ = validate(&batch, 100, &config, NOW, AppendOrigin::Coordinator, &Allowance::unlimited());
+            let _ = validate(&batch, 100, &config, NOW, AppendOrigin::Client, &Allowance::unlimited(), None);
+            let _ = validate(&batch, 100, &config, NOW, AppendOrigin::Coordinator, &Allowance::unlimited(), None);
         }
     }
 
@@ -482,7 +487,7 @@ proptest! {
         let mut records = vector.records.to_vec();
         let at = ATTRIBUTES_OFFSET + at.index(records.len() - ATTRIBUTES_OFFSET);
         records[at] = byte;
-        let _ = validate(&with_crc(records), 100, &vector.config, NOW, vector.origin, &Allowance::unlimited());
+        let _ = validate(&with_crc(records), 100, &vector.config, NOW, vector.origin, &Allowance::unlimited(), None);
     }
 }
 

@@ -10,7 +10,7 @@ use super::settings::configs::AlterOperation;
 use super::state::{ControllerResult, ControllerState};
 use super::test_support::*;
 use kavka_concepts::ConfigResource;
-use kavka_config::topic_rules::{MAX_RETENTION, MIN_REPLICAS};
+use kavka_config::topic_guards::topic_rules::{MAX_RETENTION, MIN_REPLICAS};
 use kavka_metadata::image_records::image_to_records;
 use kavka_metadata::partition::{LeaderRecoveryState, PartitionRegistration, directory_id};
 use kavka_metadata::{MetadataDelta, MetadataImage};

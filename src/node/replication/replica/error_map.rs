@@ -51,6 +51,11 @@ pub(crate) fn validation_error(error: &ValidationError) -> ErrorCode {
         ValidationError::InvalidTimestamp { .. } => ErrorCode::InvalidTimestamp,
         ValidationError::RecordTooLarge(_) => ErrorCode::MessageTooLarge,
         ValidationError::Unexpected(_) => ErrorCode::UnknownServerError,
+        // All clients retry this code, and know that nothing was stored. Kafka too gives it if a batch cannot
+        // be verified, because the transaction coordinator is out of reach.
+        ValidationError::SchemaAwaited | ValidationError::RegistryUnavailable(_) => {
+            ErrorCode::NotEnoughReplicas
+        }
     }
 }
 

@@ -9,6 +9,7 @@
 //! | one partition | `partition/`, with its surroundings in `context` |
 //! | the ISR and the high watermark | `isr/` |
 //! | requests that wait | `waiting/` |
+//! | checking a producer's records against their schemas | `schema_check` |
 //! | fetches | `fetch` has their types, and `sessions/` their sessions |
 //! | replication | `replication` runs `fetcher/` and the checks of `isr/`; `throttle` limits it |
 //! | partitions without a leader | `leaderless/` |
@@ -44,6 +45,7 @@ mod partition;
 mod produce_waits;
 mod producer_ids;
 mod replication;
+mod schema_check;
 pub mod sessions;
 #[cfg(test)]
 pub(crate) mod test_brokers;
@@ -64,6 +66,7 @@ pub use producer_ids::{
     ControllerProducerIdAllocator, ProducerIdAllocator, ProducerIdBlock, ProducerIdManager,
 };
 pub use replication::ClusterLinks;
+pub use schema_check::UnfitInBatch;
 pub use sessions::idle_partitions::FetchSender;
 pub(crate) use sessions::idle_partitions::IdlePartitions;
 pub(crate) use sessions::idle_partitions::SessionFetch;

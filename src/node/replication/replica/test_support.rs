@@ -173,7 +173,7 @@ impl Fixture {
         let (entries, guards) = (vec![(partition, records)], Default::default());
         let append = self
             .manager
-            .append_records(1_000, acks, false, entries.into(), &guards);
+            .append_records(1_000, acks, false, entries.into(), &guards, || false);
         if tokio::runtime::Handle::try_current().is_ok() {
             return at_once(append);
         }

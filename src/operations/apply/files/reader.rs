@@ -16,7 +16,7 @@ use kavka_concepts::client_quotas::{
 };
 use kavka_concepts::topic_name;
 use kavka_config::ConfigType;
-use kavka_config::protected_topics::covers;
+use kavka_config::topic_guards::covers;
 use kavka_copying::configs::{Values, is_marked};
 use kavka_shell::{ToolError, ToolResult, fail};
 

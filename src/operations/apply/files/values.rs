@@ -1,7 +1,7 @@
 //! Reads and writes the values of configs and quotas as people do, such as `7d` and `10GiB`.
 
 use kavka_config::describe::to_text;
-use kavka_config::topic_rules::{NAME_PATTERN, check_rule};
+use kavka_config::topic_guards::topic_rules::{NAME_PATTERN, check_rule};
 use kavka_config::{ConfigDefinition, ConfigKey, ConfigType, support, value};
 use kavka_copying::configs::POLICY;
 use kavka_shell::{duration, units};

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::{Change, Planner, Stage, edits};
 use crate::description::{EVERYTHING, Section, acl_name, is_on, quota_name};
 use crate::files::writer::quoted;
-use kavka_config::protected_topics::covers;
+use kavka_config::topic_guards::covers;
 use kavka_copying::acls::resource_of;
 use kavka_copying::acls::rules::{allows, denies};
 use kavka_copying::configs::Values;

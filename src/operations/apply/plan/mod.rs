@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::description::{Description, EVERYTHING, Section, Topic, acl_name, is_on};
 use crate::survey::Found;
 use kavka_concepts::client_quotas::ClientQuotaEntity;
-use kavka_config::protected_topics::covers;
+use kavka_config::topic_guards::covers;
 use kavka_copying::acls::rules::allows;
 use kavka_copying::configs::Values;
 use kavka_security::acl::{AccessControlEntry, AclOperation, ResourceType, codes};

@@ -3,7 +3,8 @@
 use super::losses::harmful_keys;
 use super::{Change, Edits, Planner, Stage, edits};
 use crate::description::{EVERYTHING, Section, Topic, is_internal};
-use kavka_config::protected_topics::{PROTECTED_TOPICS, covers};
+use kavka_config::topic_guards::covers;
+use kavka_config::topic_guards::protected_topics::PROTECTED_TOPICS;
 use kavka_config::value::split_list;
 use kavka_copying::sentences::some_of;
 use kavka_shell::java_style::joined;

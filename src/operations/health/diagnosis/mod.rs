@@ -5,7 +5,7 @@
 //! finding        what a finding consists of, and the order of its kinds
 //! wording        names and lists in sentences
 //! nodes, routes, clocks, disks, damage, store, security, partitions, topics, internal_topics, transactions,
-//! groups/, protection, topic_rules, mirrors, backups, healing, moves, lopsided
+//! groups/, protection, topic_rules, schema_checks, mirrors, backups, healing, moves, lopsided
 //!                one subject each
 //! clients        applications that leak, or have mistyped a topic
 //! refusals, complaints
@@ -34,6 +34,7 @@ mod partitions;
 mod protection;
 mod refusals;
 mod routes;
+mod schema_checks;
 mod security;
 mod store;
 mod topic_rules;
@@ -72,7 +73,7 @@ pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
         overview,
         circumstances,
     };
-    let subjects: [fn(&Case<'_>) -> Vec<Finding>; 21] = [
+    let subjects: [fn(&Case<'_>) -> Vec<Finding>; 22] = [
         nodes::findings,
         routes::findings,
         clocks::findings,
@@ -87,6 +88,7 @@ pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
         groups::findings,
         protection::findings,
         topic_rules::findings,
+        schema_checks::findings,
         mirrors::findings,
         backups::findings,
         healing::findings,

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{listed, name, named};
-use kavka_config::protected_topics::{PROTECTED_TOPICS, covers};
+use kavka_config::topic_guards::covers;
+use kavka_config::topic_guards::protected_topics::PROTECTED_TOPICS;
 
 const EFFECT: &str = "As the active controller, such a node lets clients delete those topics or shorten their \
                       retention. As a leader, it lets them delete records.";

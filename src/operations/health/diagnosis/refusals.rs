@@ -5,9 +5,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, name, named};
+use super::{Case, schema_checks};
 use kavka_cluster_client::internal_retention::is_guarded;
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::activity::clients::node_that_replicates_as;
@@ -66,6 +66,9 @@ pub(super) fn findings(case: &Case<'_>, known: &[Finding]) -> Vec<Finding> {
             && is_transient
             && code != ErrorCode::UnknownTopicOrPartition.code()
         {
+            continue;
+        }
+        if schema_checks::explains(known, latest.message.as_deref().unwrap_or_default()) {
             continue;
         }
         let sum = sums.entry(refusal).or_insert(Sum {

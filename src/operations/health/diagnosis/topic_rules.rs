@@ -4,7 +4,7 @@ use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, name, named};
 use kavka_concepts::node_report::NodeReport;
-use kavka_config::topic_rules::{MAX_PARTITIONS, MAX_RETENTION, MIN_REPLICAS};
+use kavka_config::topic_guards::topic_rules::{MAX_PARTITIONS, MAX_RETENTION, MIN_REPLICAS};
 
 /// Commands are shown for this many topics.
 const COMMANDS_MAX: usize = 5;

@@ -79,7 +79,7 @@ async fn list(call: &Call, filter: &ClientFilter) -> ToolResult {
     let cluster = client(call)?;
     let mut usage = cluster.usage(ClientsQuestion::default()).await?;
     // Without this, a mistyped topic would look like one that nobody uses.
-    for flag in ["topic", "writes", "reads"] {
+    for flag in ["topic", "writes", "reads", "unfit"] {
         if let Some(topic) = call.flags.text(flag)?.filter(|it| !it.ends_with('*'))
             && cluster
                 .metadata(Some(&[topic]))
@@ -120,11 +120,47 @@ async fn list(call: &Call, filter: &ClientFilter) -> ToolResult {
         "GROUPS",
     ];
     print_table(call, titles, applications.iter().map(|it| row(it, usage.now_ms)));
+    print_unfit(call, applications, usage.now_ms);
     if applications.is_empty() {
         call.out.note("No such application was seen.");
     }
     call.out.note(&coverage.limits());
     finish(call, coverage)
+}
+
+fn print_unfit(call: &Call, applications: &[Application], now_ms: i64) {
+    let mut rows = Vec::new();
+    for Application { id, topics, .. } in applications {
+        for (topic, unfit) in topics
+            .iter()
+            .filter_map(|it| Some((&it.topic, it.unfit.as_ref()?)))
+        {
+            rows.push([
+                id.user.clone(),
+                id.client_id.clone(),
+                id.host.clone(),
+                topic.clone(),
+                unfit.stored.to_string(),
+                unfit.refused.to_string(),
+                ago(unfit.last_ms, now_ms),
+                unfit.reason.clone(),
+            ]);
+        }
+    }
+    if !rows.is_empty() {
+        say!(call, "\nRecords that fit no schema:");
+        let titles = [
+            "USER",
+            "CLIENT-ID",
+            "HOST",
+            "TOPIC",
+            "STORED",
+            "REFUSED",
+            "LAST",
+            "REASON",
+        ];
+        print_table(call, titles, rows.into_iter());
+    }
 }
 
 fn row(application: &Application, now_ms: i64) -> [String; 14] {

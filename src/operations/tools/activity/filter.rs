@@ -10,10 +10,15 @@ use kavka_shell::units::parse_bytes;
 use kavka_shell::{ToolError, ToolResult, misuse, time};
 
 /// The name of each filter, the placeholder of its value, and its help.
-pub const FILTERS: [(&str, &str, &str); 14] = [
+pub const FILTERS: [(&str, &str, &str); 15] = [
     ("topic", "TOPIC", "Only those that write or read this topic."),
     ("writes", "TOPIC", "Only those that write to this topic."),
     ("reads", "TOPIC", "Only those that read this topic."),
+    (
+        "unfit",
+        "TOPIC",
+        "Only those that have written records to this topic that fit no schema.",
+    ),
     ("group", "GROUP", "Only those that use this group."),
     (
         "user",
@@ -102,14 +107,21 @@ impl ClientFilter {
             ("topic", &[Writes, Reads][..]),
             ("writes", &[Writes]),
             ("reads", &[Reads]),
+            ("unfit", &[]),
         ];
         let given = filters
             .into_iter()
             .filter(|(name, _)| self.values.contains_key(name));
         let tests = Vec::from_iter(given.map(|(name, directions)| {
             move |it: &TopicUse| {
-                let mut traffic = directions.iter().filter_map(|direction| direction.of(it));
-                self.allows(name, &it.topic) && traffic.any(|it| it.last_ms >= self.since_ms)
+                let traffic = directions.iter().filter_map(|direction| direction.of(it));
+                let unfit_ms = it
+                    .unfit
+                    .as_ref()
+                    .filter(|_| name == "unfit")
+                    .map(|unfit| unfit.last_ms);
+                let mut times_ms = traffic.map(|it| it.last_ms).chain(unfit_ms);
+                self.allows(name, &it.topic) && times_ms.any(|last_ms| last_ms >= self.since_ms)
             }
         }));
         topics.retain(|topic| tests.is_empty() || tests.iter().any(|test| test(topic)));

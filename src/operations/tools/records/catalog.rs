@@ -7,8 +7,9 @@
 use std::collections::BTreeMap;
 
 use super::{EncodeError, Part};
+use kavka_record::framing::SchemaId;
 use kavka_registry::client::{RegistryCallError, RegistryCallResult, RegistryClient};
-use kavka_registry::{FoundSchema, SchemaChoice, SchemaId};
+use kavka_registry::{FoundSchema, SchemaChoice};
 use kavka_schema_formats::Schema;
 
 const SCHEMAS_MAX: usize = 1000;

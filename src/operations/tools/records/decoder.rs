@@ -4,13 +4,10 @@
 
 use std::borrow::Cow;
 
-use uuid::Uuid;
-
-use super::draft::{GUID_MAGIC, NUMBER_MAGIC};
 use super::{Catalog, Format, Part, internal, json_text, readable};
 use kavka_cluster_client::consumer::ConsumerRecord;
-use kavka_record::RawRecord;
-use kavka_registry::{FoundSchema, SchemaId};
+use kavka_record::framing::{SchemaId, framed, split_id};
+use kavka_registry::FoundSchema;
 use kavka_schema_formats::{Reading, SchemaType, decode_raw_protobuf};
 
 /// A few bytes can decode to a megabyte of nulls, and a batch can hold a million such records. So a decoder
@@ -272,37 +269,5 @@ fn without_schema(body: &[u8], out: &mut String) -> Form {
     match decode_raw_protobuf(body, has_indexes, out) {
         Ok(()) => Form::RawProtobuf,
         Err(_) => Form::Bytes,
-    }
-}
-
-/// The schema that a header or a prefix names, and what follows its id. A header has the id and
-/// any message indexes of Protobuf. Those are put before the bytes, where they also stand after a prefix.
-/// They say which of the schema's messages the bytes are.
-fn framed<'a>(record: &RawRecord<'a>, part: Part, bytes: &'a [u8]) -> Option<(SchemaId, Cow<'a, [u8]>)> {
-    let header = record
-        .headers()
-        .filter(|(name, _)| *name == part.schema_header())
-        .last();
-    match header.and_then(|(_, value)| split_id(value?)) {
-        Some((id, [])) => Some((id, bytes.into())),
-        Some((id, indexes)) => Some((id, [indexes, bytes].concat().into())),
-        None => split_id(bytes).map(|(id, body)| (id, body.into())),
-    }
-}
-
-/// Takes a magic byte, and a number of four bytes or a GUID. Numbers begin at 1, so a small Long, whose first
-/// five bytes are zero, is not taken for one.
-pub(super) fn split_id(bytes: &[u8]) -> Option<(SchemaId, &[u8])> {
-    match bytes {
-        [NUMBER_MAGIC, rest @ ..] => {
-            let (id, rest) = rest.split_first_chunk()?;
-            let id = i32::from_be_bytes(*id);
-            (id > 0).then_some((SchemaId::Number(id.unsigned_abs()), rest))
-        }
-        [GUID_MAGIC, rest @ ..] => {
-            let (guid, rest) = rest.split_first_chunk()?;
-            Some((SchemaId::Guid(Uuid::from_bytes(*guid)), rest))
-        }
-        _ => None,
     }
 }

@@ -1,15 +1,10 @@
 //! A record that is put together from texts. Pure.
 
-use super::decoder::split_id;
 use super::{Catalog, EncodeError, Format, Part};
 use kavka_cluster_client::producer::{Headers, NewRecord};
 use kavka_record::RawRecord;
-use kavka_registry::{SchemaChoice, SchemaId};
-
-/// The first byte of a prefix or a header that names a schema by its number.
-pub(super) const NUMBER_MAGIC: u8 = 0;
-/// The same for a GUID.
-pub(super) const GUID_MAGIC: u8 = 1;
+use kavka_record::framing::{GUID_MAGIC, NUMBER_MAGIC, SchemaId, split_id};
+use kavka_registry::SchemaChoice;
 
 /// How the text of a key or a value becomes bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]

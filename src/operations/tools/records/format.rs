@@ -4,37 +4,8 @@ use std::fmt::Write;
 use std::str::FromStr;
 
 use super::json_text;
-use kavka_record::RawRecord;
-use kavka_registry::SchemaId;
+use kavka_record::framing::SchemaId;
 use kavka_schema_formats::{DataError, write_float};
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
-    Key,
-    Value,
-}
-
-impl Part {
-    pub const BOTH: [Self; 2] = [Self::Key, Self::Value];
-
-    pub fn name(self) -> &'static str {
-        ["key", "value"][self as usize]
-    }
-
-    pub fn of<'a>(self, record: &RawRecord<'a>) -> Option<&'a [u8]> {
-        [record.key, record.value][self as usize]
-    }
-
-    /// The subject that Confluent's serializers take by default.
-    pub fn subject(self, topic: &str) -> String {
-        [topic, "-", self.name()].concat()
-    }
-
-    /// Confluent's serializers can name the schema in this header, in place of a prefix.
-    pub(super) fn schema_header(self) -> &'static [u8] {
-        ["__key_schema_id", "__value_schema_id"][self as usize].as_bytes()
-    }
-}
 
 /// The numbers are big-endian, as Kafka's serializers write them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -13,8 +13,9 @@ use kavka_cluster_client::consumer::ConsumerRecord;
 use kavka_cluster_client::producer::Headers;
 use kavka_concepts::TopicPartition;
 use kavka_record::TimestampType;
+use kavka_record::framing::SchemaId;
 use kavka_registry::client::RegistryCallError;
-use kavka_registry::{FoundSchema, SchemaChoice, SchemaId};
+use kavka_registry::{FoundSchema, SchemaChoice};
 use kavka_schema_formats::SchemaAge::Stored;
 use kavka_schema_formats::{Schema, SchemaType};
 
@@ -60,6 +61,7 @@ fn catalog_counting(look_ups: Arc<AtomicUsize>) -> Catalog {
             bytes: text.len(),
             fingerprint: crc32c::crc32c(text.as_bytes()).into(),
             write_rule: None,
+            is_encoded: false,
         })
     })))
 }

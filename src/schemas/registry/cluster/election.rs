@@ -15,7 +15,7 @@ const NO_ERROR: i64 = 0;
 const DUPLICATE_URLS: i64 = 1;
 
 /// Where other instances reach this one.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     pub host: String,
     pub port: u16,

@@ -41,6 +41,7 @@ pub(crate) struct TopicSettings {
     pub(crate) replication_factor: i16,
     /// If true, a cluster with fewer brokers gets a topic with fewer replicas. Otherwise the registry waits.
     pub(crate) may_have_fewer_replicas: bool,
+    pub(crate) may_be_created: bool,
 }
 
 pub(crate) struct Store {
@@ -282,8 +283,8 @@ impl Store {
                 }
                 Err(error) => error,
             };
-            let has_existed = self.state.borrow().is_some();
-            if error.code() != ErrorCode::UnknownTopicOrPartition || has_existed {
+            let may_create = self.settings.may_be_created && self.state.borrow().is_none();
+            if error.code() != ErrorCode::UnknownTopicOrPartition || !may_create {
                 return Err(error);
             }
             let new_topic = self.new_topic(metadata.brokers.len());
@@ -302,6 +303,7 @@ impl Store {
             name,
             replication_factor: wanted,
             may_have_fewer_replicas,
+            ..
         } = self.settings.clone();
         let possible = i16::try_from(brokers).unwrap_or(i16::MAX);
         let replicas = if may_have_fewer_replicas {

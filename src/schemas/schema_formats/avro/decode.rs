@@ -7,16 +7,17 @@
 use std::fmt::Write;
 
 use super::super::clock::{Clock, write_fraction};
-use super::super::data::{DataError, Fallible, Output, cut_off, deeper, key_of, unzigzag, varint};
+use super::super::data::{Fallible, Output, deeper, key_of};
 use super::super::value::quote;
 use super::Avro;
 use super::form::{Form, Look, Meaning, Union, form_at};
+use super::input::Input;
 
 impl Avro {
     pub(in super::super) fn decode(&self, bytes: &[u8], out: &mut Output<'_>) -> Fallible {
         let mut decoder = Decoder {
             forms: self.forms(),
-            rest: bytes,
+            input: Input(bytes),
             out,
         };
         // Confluent's serializers write no length if the whole schema is "bytes".
@@ -24,56 +25,17 @@ impl Avro {
             return decoder.bytes(bytes, *meaning);
         }
         decoder.value(self.root, 0)?;
-        match decoder.rest.len() {
-            0 => Ok(()),
-            1 => Err(DataError::new("has 1 byte more than its schema describes")),
-            left => Err(DataError::new(format!(
-                "has {left} bytes more than its schema describes"
-            ))),
-        }
+        decoder.input.end()
     }
 }
 
 struct Decoder<'a, 'b> {
     forms: &'a [Form],
-    rest: &'a [u8],
+    input: Input<'a>,
     out: &'a mut Output<'b>,
 }
 
 impl<'a> Decoder<'a, '_> {
-    fn long(&mut self) -> Fallible<i64> {
-        varint(&mut self.rest).map(unzigzag).ok_or_else(cut_off)
-    }
-
-    fn integer(&mut self, bits: u32) -> Fallible<i64> {
-        match self.long()? {
-            number if bits == 64 || i32::try_from(number).is_ok() => Ok(number),
-            number => Err(DataError::new(format!(
-                "has the number {number}, which is no int"
-            ))),
-        }
-    }
-
-    /// Without a size, the length comes first.
-    fn take(&mut self, size: Option<usize>) -> Fallible<&'a [u8]> {
-        let size = match size {
-            Some(size) => size,
-            None => usize::try_from(self.long()?).map_err(|_| cut_off())?,
-        };
-        self.rest.split_off(..size).ok_or_else(cut_off)
-    }
-
-    fn array<const N: usize>(&mut self) -> Fallible<[u8; N]> {
-        self.take(Some(N))?.try_into().map_err(|_| cut_off())
-    }
-
-    /// Reads an index, and returns the item at it.
-    fn choose<T>(&mut self, among: &'a [T], what: &str) -> Fallible<&'a T> {
-        let index = self.long()?;
-        let chosen = usize::try_from(index).ok().and_then(|index| among.get(index));
-        chosen.ok_or_else(|| DataError::new(format!("has the {what} {index}, which the schema lacks")))
-    }
-
     fn value(&mut self, index: usize, level: usize) -> Fallible {
         // This fails if the output has already grown beyond its bound.
         self.out.check_room(0)?;
@@ -99,23 +61,19 @@ impl<'a> Decoder<'a, '_> {
         }
     }
 
-    /// An array or a map is a series of blocks, each a count and so many items. A count of 0 ends it.
     fn blocks(&mut self, element: usize, is_map: bool, level: usize) -> Fallible {
         self.out.text.push(if is_map { '{' } else { '[' });
         let mut index = 0;
         loop {
-            let count = self.long()?;
+            let count = self.input.block()?;
             if count == 0 {
                 self.out.text.push(if is_map { '}' } else { ']' });
                 return Ok(());
-            } else if count < 0 {
-                // A negated count is followed by the block's size in bytes, which is not needed here.
-                self.long()?;
             }
-            for _ in 0..count.unsigned_abs() {
+            for _ in 0..count {
                 self.out.separate();
                 if is_map {
-                    let key = self.take(None)?;
+                    let key = self.input.take(None)?;
                     self.out.string(key)?;
                     self.out.text.push(':');
                     self.value(element, level)
@@ -131,7 +89,7 @@ impl<'a> Decoder<'a, '_> {
     /// Writes the value bare if a reader can tell its branch from that, and otherwise wrapped in the name of
     /// the branch, as in `{"int":1}`.
     fn union(&mut self, union: &'a Union, level: usize) -> Fallible {
-        let branch = self.choose(&union.branches, "branch")?;
+        let branch = self.input.choose(&union.branches, "branch")?;
         if branch.is_wrapped || (branch.is_map && self.begins_with_name(union)) {
             self.out.text.push('{');
             quote(self.out.text, &branch.name);
@@ -162,38 +120,24 @@ impl<'a> Decoder<'a, '_> {
 
     /// True if the first key of the map that follows could be taken for the name of a branch. This only
     /// looks ahead, and consumes nothing.
-    fn begins_with_name(&mut self, union: &Union) -> bool {
-        let start = self.rest;
-        let key = self.read_first_key();
-        self.rest = start;
-        key.is_some_and(|key| union.names.contains_key(key))
-    }
-
-    fn read_first_key(&mut self) -> Option<&'a str> {
-        let count = self.long().ok()?;
-        if count == 0 {
-            return None;
-        }
-        if count < 0 {
-            // The block's size follows.
-            self.long().ok()?;
-        }
-        str::from_utf8(self.take(None).ok()?).ok()
+    fn begins_with_name(&self, union: &Union) -> bool {
+        let mut ahead = self.input;
+        let key = ahead
+            .block()
+            .ok()
+            .filter(|count| *count > 0)
+            .and_then(|_| ahead.take(None).ok());
+        key.is_some_and(|key| str::from_utf8(key).is_ok_and(|key| union.names.contains_key(key)))
     }
 
     fn scalar(&mut self, form: &'a Form) -> Fallible {
         match form {
-            Form::Boolean => match self.array()? {
-                [0] => self.out.text.push_str("false"),
-                [1] => self.out.text.push_str("true"),
-                [byte] => {
-                    return Err(DataError::new(format!(
-                        "has the byte {byte}, which is no boolean"
-                    )));
-                }
-            },
+            Form::Boolean => self
+                .out
+                .text
+                .push_str(if self.input.boolean()? { "true" } else { "false" }),
             Form::Integer(bits) => {
-                let number = self.integer(*bits)?;
+                let number = self.input.integer(*bits)?;
                 self.out.integer(number);
             }
             Form::Time {
@@ -201,27 +145,27 @@ impl<'a> Decoder<'a, '_> {
                 clock,
                 per_second,
             } => {
-                let number = self.integer(*bits)?;
+                let number = self.input.integer(*bits)?;
                 self.time(number, *clock, *per_second);
             }
             Form::Float => {
-                let number = f32::from_le_bytes(self.array()?);
+                let number = f32::from_le_bytes(self.input.array()?);
                 self.out.float(number);
             }
             Form::Double => {
-                let number = f64::from_le_bytes(self.array()?);
+                let number = f64::from_le_bytes(self.input.array()?);
                 self.out.float(number);
             }
             Form::Text => {
-                let bytes = self.take(None)?;
+                let bytes = self.input.take(None)?;
                 self.out.string(bytes)?;
             }
             Form::Bytes(size, meaning) => {
-                let bytes = self.take(*size)?;
+                let bytes = self.input.take(*size)?;
                 self.bytes(bytes, *meaning)?;
             }
             Form::Enum(symbols) => {
-                let symbol = self.choose(symbols, "symbol")?;
+                let symbol = self.input.choose(symbols, "symbol")?;
                 quote(self.out.text, symbol);
             }
             // Only `Form::Null` is left, since `value` handles the forms that are not scalar.

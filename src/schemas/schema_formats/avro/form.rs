@@ -92,6 +92,7 @@ impl Look {
     }
 }
 
+#[inline]
 pub(super) fn form_at(forms: &[Form], index: usize) -> Fallible<&Form> {
     forms.get(index).ok_or_else(undefined)
 }

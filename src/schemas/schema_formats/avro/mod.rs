@@ -3,9 +3,11 @@
 //! In JSON, the value of a union is *bare* if its kind tells the branch: `"a"` for `["null", "string"]`.
 //! Otherwise it is *wrapped* in the name of its branch: `{"int": 1}` for `["int", "long"]`.
 
+mod check;
 mod decode;
 mod encode;
 mod form;
+mod input;
 mod parse;
 mod print;
 mod resolve;

@@ -72,6 +72,7 @@ impl Json {
             document,
             nodes,
             root,
+            patterns: Default::default(),
         })
     }
 }

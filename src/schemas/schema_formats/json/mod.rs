@@ -9,7 +9,10 @@ mod constants;
 mod cover;
 mod keywords;
 mod number;
+mod patterns;
 mod validate;
+
+use std::sync::OnceLock;
 
 use indexmap::{IndexMap, IndexSet};
 
@@ -41,6 +44,8 @@ pub(super) struct Json {
     document: Value,
     nodes: Vec<Node>,
     root: usize,
+    /// These are compiled when the first document is validated.
+    patterns: OnceLock<patterns::Patterns>,
 }
 
 /// A condition. `All`, `Any` and `One` stand for `allOf`, `anyOf` and `oneOf`. Each `usize` here and in

@@ -8,39 +8,38 @@
 //! weights, such as one step for 64 bytes of a name. A set of JSON types is a `u8` with one bit for each.
 
 use std::cmp::Ordering;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
-use regex::{Regex, RegexBuilder};
 use serde_json::value::RawValue;
 
-use super::super::data::{DataError, Fallible, Output, Work, choices, deeper, excerpt};
+use super::super::data::{DataError, Fallible, Output, Work, choices, deeper, excerpt, read_json, utf8};
 use super::super::value::{Members, Value};
 use super::number::Number;
+use super::patterns::Patterns;
 use super::{
-    ARRAY, BOOLEAN, Count, FRACTION, INTEGER, Json, NOTHING, NULL, NUMBER, Node, OBJECT, Rules, STRING,
-    type_of,
+    ANYTHING, ARRAY, BOOLEAN, Count, FRACTION, INTEGER, Json, NOTHING, NULL, NUMBER, Node, OBJECT, Rules,
+    STRING, type_of,
 };
 
 /// Each level of a document may pass several nodes, and a `$ref` may lead in a circle.
 const NODES_DEEP_MAX: usize = 600;
 /// The work that is charged for an error after which the validation goes on.
 const CAUGHT_ERROR_STEPS: usize = 16;
-/// The limits on the size of a compiled regex. A larger one costs more work, so the small one is tried first.
-const REGEX_SIZE_LIMITS: [usize; 2] = [1 << 14, 1 << 20];
+
+/// Returns the text without the space around it. Unlike `Value::parse`, this tolerates no comments.
+fn strict_json(bytes: &[u8]) -> Fallible<&str> {
+    let json = serde_json::from_str::<&RawValue>(utf8(bytes)?).map_err(|error| {
+        let (line, column) = (error.line(), error.column());
+        DataError::new(format!("is not valid JSON near line {line}, column {column}"))
+    })?;
+    Ok(json.get())
+}
 
 /// Checks that the bytes are JSON that is not nested too deeply, and appends them. A text of one line stays
 /// as it is. Any other loses the space between its tokens.
 pub(in super::super) fn copy_on_one_line(bytes: &[u8], out: &mut Output<'_>) -> Fallible {
     out.check_room(bytes.len())?;
-    let text = str::from_utf8(bytes).map_err(|_| DataError::new("is not valid UTF-8"))?;
-    let json = serde_json::from_str::<&RawValue>(text).map_err(|error| {
-        DataError::new(format!(
-            "is not valid JSON near line {}, column {}",
-            error.line(),
-            error.column()
-        ))
-    })?;
-    let text = json.get();
+    let text = strict_json(bytes)?;
     let has_lines = text.contains('\n') || text.contains('\r');
     let (mut level, mut start, mut is_in_string) = (0, 0, false);
     // One pass checks the nesting and drops the space. The text from `start` on has yet to be appended.
@@ -64,19 +63,30 @@ pub(in super::super) fn copy_on_one_line(bytes: &[u8], out: &mut Output<'_>) -> 
 }
 
 impl Json {
-    pub(in super::super) fn validate(&self, value: &Value, work: Work) -> Fallible {
-        let patterns = Patterns {
-            compiled: HashMap::new(),
-            // This gives the largest budget, which is still limited.
-            work: Work::for_input(usize::MAX),
-        };
-        Validator {
+    /// Returns the steps that matching patterns has taken. They have a budget of their own.
+    pub(in super::super) fn validate(&self, value: &Value, work: &mut Work) -> (Fallible, usize) {
+        let mut validator = Validator {
             nodes: &self.nodes,
             work,
-            patterns,
+            patterns: self.patterns(),
+            // This gives the largest budget, which is still limited.
+            matching: Work::for_input(usize::MAX),
+        };
+        let before = validator.matching.left();
+        let outcome = validator.node(self.root, value, 0).map(drop);
+        (outcome, before - validator.matching.left())
+    }
+
+    /// Like `validate`, for the bytes of a record.
+    pub(in super::super) fn check(&self, bytes: &[u8], work: &mut Work) -> (Fallible, usize) {
+        match strict_json(bytes).and_then(read_json) {
+            Ok(value) => self.validate(&value, work),
+            Err(error) => (Err(error), 0),
         }
-        .node(self.root, value, 0)
-        .map(drop)
+    }
+
+    pub(in super::super) fn title(&self) -> Option<&str> {
+        self.document.get("title")?.text()
     }
 }
 
@@ -88,8 +98,9 @@ enum Combination {
 
 struct Validator<'a> {
     nodes: &'a [Node],
-    work: Work,
-    patterns: Patterns<'a>,
+    work: &'a mut Work,
+    patterns: &'a Patterns,
+    matching: Work,
 }
 
 impl<'a> Validator<'a> {
@@ -231,7 +242,7 @@ impl<'a> Validator<'a> {
         let Some(pattern) = &rules.pattern else {
             return Ok(is_sure);
         };
-        match self.patterns.matches(pattern, text) {
+        match self.patterns.matches(pattern, text, &mut self.matching) {
             Some(true) => Ok(is_sure),
             Some(false) => {
                 let what = format!("a string that matches {}", excerpt(pattern));
@@ -315,24 +326,26 @@ impl<'a> Validator<'a> {
 
     fn member(&mut self, rules: &'a Rules, name: &str, value: &Value, depth: usize) -> Fallible<bool> {
         self.work.spend(name.len() / 64)?;
-        let name_fits = self.attempt(rules.property_names, &Value::Text(name.to_owned()), depth)?;
-        let mut is_sure =
-            name_fits.map_err(|_| DataError::new("has a name that the schema does not allow"))?;
-        let mut nodes = Vec::from_iter(rules.properties.get(name));
+        let mut is_sure = true;
+        if rules.property_names != ANYTHING {
+            let name_fits = self.attempt(rules.property_names, &Value::Text(name.to_owned()), depth)?;
+            is_sure = name_fits.map_err(|_| DataError::new("has a name that the schema does not allow"))?;
+        }
+        let (named, mut nodes) = (rules.properties.get(name), Vec::new());
         let mut are_patterns_sure = true;
         for (pattern, node) in &rules.pattern_properties {
             self.work.spend(1 + pattern.len() / 64)?;
-            match self.patterns.matches(pattern, name) {
+            match self.patterns.matches(pattern, name, &mut self.matching) {
                 Some(true) => nodes.push(node),
                 Some(false) => {}
                 None => are_patterns_sure = false,
             }
         }
         is_sure &= are_patterns_sure;
-        if nodes.is_empty() && are_patterns_sure {
+        if named.is_none() && nodes.is_empty() && are_patterns_sure {
             is_sure &= self.node(rules.other_properties, value, depth)?;
         }
-        for node in nodes {
+        for node in named.into_iter().chain(nodes) {
             is_sure &= self.node(*node, value, depth)?;
         }
         Ok(is_sure)
@@ -382,72 +395,4 @@ fn type_names(types: u8) -> String {
     } else {
         names.join(" or ")
     }
-}
-
-/// Patterns have a budget of their own. When it is spent, they are no longer checked.
-struct Patterns<'a> {
-    /// Beside each regex is what one byte of text costs at worst. A pattern that cannot be compiled has
-    /// `None`.
-    compiled: HashMap<&'a str, Option<(Regex, usize)>>,
-    work: Work,
-}
-
-impl<'a> Patterns<'a> {
-    /// Returns `None` if the pattern cannot be checked: it is unsupported, too large or nested more than 24
-    /// deep, or the budget is spent. Compiling and matching are charged in advance, by the size limit.
-    fn matches(&mut self, pattern: &'a str, text: &str) -> Option<bool> {
-        let compile = |size: usize| {
-            self.work.spend(size + 256 * pattern.len()).ok()?;
-            let mut builder = RegexBuilder::new(&translate(pattern)?);
-            let regex = builder
-                .nest_limit(24)
-                .size_limit(size)
-                .dfa_size_limit(size)
-                .build()
-                .ok()?;
-            Some((regex, size / 512))
-        };
-        let compiled = self
-            .compiled
-            .entry(pattern)
-            .or_insert_with(|| REGEX_SIZE_LIMITS.into_iter().find_map(compile));
-        let (regex, steps) = compiled.as_ref()?;
-        self.work.spend(steps.saturating_mul(text.len())).ok()?;
-        Some(regex.is_match(text))
-    }
-}
-
-/// Rewrites a pattern from JavaScript's dialect, which JSON Schema uses, into that of the crate `regex`.
-/// Returns `None` for what it cannot rewrite.
-fn translate(pattern: &str) -> Option<String> {
-    // In a class of `regex`, `--` subtracts a set, and a leading `]` does not close the class.
-    if ["--", "[]", "[^]"].iter().any(|mark| pattern.contains(mark)) {
-        return None;
-    }
-    let (mut out, mut letters, mut is_in_class) = (String::new(), pattern.chars(), false);
-    while let Some(letter) = letters.next() {
-        match letter {
-            '\\' => match letters.next()? {
-                'd' => out.push_str("[0-9]"),
-                'D' => out.push_str("[^0-9]"),
-                'w' => out.push_str("[0-9A-Za-z_]"),
-                'W' => out.push_str("[^0-9A-Za-z_]"),
-                's' => out.push_str(r"[\t-\r\p{Z}\x{feff}]"),
-                'S' => out.push_str(r"[^\t-\r\p{Z}\x{feff}]"),
-                'b' if !is_in_class => out.push_str(r"(?-u:\b)"),
-                // JavaScript reads these as a backspace and as plain letters, and `regex` does not.
-                'b' | 'a' | 'A' | 'z' => return None,
-                // With the backslash, `regex` would read a word boundary.
-                sign @ ('<' | '>') => out.push(sign),
-                other => out.extend(['\\', other]),
-            },
-            // `regex` nests and combines classes with these signs.
-            '[' | '&' | '~' if is_in_class => out.extend(['\\', letter]),
-            _ => {
-                is_in_class = letter == '[' || (is_in_class && letter != ']');
-                out.push(letter);
-            }
-        }
-    }
-    Some(out)
 }

@@ -53,18 +53,8 @@ impl Protobuf {
         out: &mut Output<'_>,
     ) -> Fallible<&'a str> {
         let (layouts, mut work) = (self.layouts(), Work::for_record(bytes.len()));
-        // A Java serializer that takes a text with `map<K, V>` from the registry does not count the entries.
-        let pick_without_entries = |among: &'a [Nest], index| {
-            work.spend(among.len() / 8).ok()?;
-            let is_entry = |nest: &Nest| {
-                layouts
-                    .get(nest.layout)
-                    .is_ok_and(|it| it.special == Special::MapEntry)
-            };
-            among.iter().filter(|nest| !is_entry(nest)).nth(index)
-        };
         let (layout, body) = match indexed_message(layouts, bytes, <[Nest]>::get) {
-            Err(error) if reading.is_view => match indexed_message(layouts, bytes, pick_without_entries) {
+            Err(error) if reading.is_view => match message_without_entries(layouts, bytes, &mut work) {
                 Ok(found) => found,
                 Err(_) => (bare_message(layouts, bytes).ok_or(error)?, bytes),
             },
@@ -83,7 +73,7 @@ impl Protobuf {
 
 /// A record begins with indexes that name its message. For example, [1, 0] is the first message that is
 /// nested in the schema's second one. Returns that message, and the bytes after the indexes.
-fn indexed_message<'a, 'b>(
+pub(super) fn indexed_message<'a, 'b>(
     layouts: &'a Layouts,
     mut bytes: &'b [u8],
     mut pick: impl FnMut(&'a [Nest], usize) -> Option<&'a Nest>,
@@ -99,6 +89,24 @@ fn indexed_message<'a, 'b>(
         return Err(no_message());
     }
     Ok((layout, bytes))
+}
+
+/// Like `indexed_message`, for a Java serializer that takes a text with `map<K, V>` from the registry. It
+/// does not count the messages of the maps' entries.
+pub(super) fn message_without_entries<'a, 'b>(
+    layouts: &'a Layouts,
+    bytes: &'b [u8],
+    work: &mut Work,
+) -> Fallible<(&'a Layout, &'b [u8])> {
+    let is_entry = |nest: &Nest| {
+        layouts
+            .get(nest.layout)
+            .is_ok_and(|it| it.special == Special::MapEntry)
+    };
+    indexed_message(layouts, bytes, |among, index| {
+        work.spend(among.len() / 8).ok()?;
+        among.iter().filter(|nest| !is_entry(nest)).nth(index)
+    })
 }
 
 /// The client of kafkajs writes no indexes, and takes the schema's first message. Bytes with a field that

@@ -5,6 +5,7 @@
 //! convert records with the help of `layout`, and `raw` shows one without a schema. `features` says what an
 //! edition means for each field, and `closed_enums` what one of its features means for a record.
 
+mod check;
 mod closed_enums;
 mod decode;
 mod encode;

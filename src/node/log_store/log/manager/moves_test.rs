@@ -643,7 +643,7 @@ fn batch_that_was_verified_before_a_swap_of_the_logs_opens_its_transaction() {
         });
         builder.append(NOW, None, Some(b"value"), &[]);
         let (log, records) = (manager.get(&tp()).unwrap(), builder.build().unwrap());
-        let batch = log.validate(records, AppendOrigin::Client, NOW, &Allowance::unlimited());
+        let batch = log.validate(records, AppendOrigin::Client, NOW, &Allowance::unlimited(), None);
         log.append_validated(batch, 3, NOW, &check).unwrap();
     }
 }

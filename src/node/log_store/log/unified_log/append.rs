@@ -24,7 +24,7 @@ use crate::producer_state::files::complete_transaction;
 use crate::producer_state::{BatchMetadata, CompletedTxn, MarkerRecord, ProducerAppendInfo};
 use crate::segment::trusted::Stretch;
 use crate::segment::{LogSegment, fits_in_segment};
-use crate::validator::{ValidatedRecords, ValidationError};
+use crate::validator::{Inspector, ValidatedRecords, ValidationError};
 use crate::{
     AppendOrigin, LogAppendInfo, LogError, TransactionCheck, UnifiedLog, VerificationGuard,
     VerificationRequest, validator,
@@ -92,7 +92,7 @@ impl UnifiedLog {
         origin: AppendOrigin,
         now_ms: i64,
     ) -> Result<LogAppendInfo, LogError> {
-        let batch = self.validate(records.clone(), origin, now_ms, &Allowance::unlimited());
+        let batch = self.validate(records.clone(), origin, now_ms, &Allowance::unlimited(), None);
         let info = self.append_validated(batch, leader_epoch, now_ms, &TransactionCheck::default())?;
         self.flush_if_due()?;
         Ok(info)
@@ -106,10 +106,11 @@ impl UnifiedLog {
         origin: AppendOrigin,
         now_ms: i64,
         allowance: &Allowance,
+        inspector: Option<&mut dyn Inspector>,
     ) -> ValidatedAppend {
         let config = &self.settings.current.load().validator;
         ValidatedAppend {
-            outcome: validator::validate(&records, 0, config, now_ms, origin, allowance),
+            outcome: validator::validate(&records, 0, config, now_ms, origin, allowance, inspector),
             records,
             origin,
             must_be_durable: false,

@@ -148,6 +148,7 @@ fn batch_that_was_validated_before_the_mark_is_refused() {
         AppendOrigin::Client,
         NOW,
         &Allowance::unlimited(),
+        None,
     );
     let node = mark(node);
     let appended = node

@@ -10,7 +10,7 @@ use crate::settings::topic_rules::RuleCheck;
 use crate::state::{ControllerResult, ControllerState, MAX_RECORDS_PER_BATCH, batch_too_large};
 use crate::topic_admin::topics::text;
 use kavka_concepts::move_condition::{self, replicas_are, revision_is};
-use kavka_config::topic_rules::Measure;
+use kavka_config::topic_guards::topic_rules::Measure;
 use kavka_metadata::TopicImage;
 use kavka_metadata::notes;
 use kavka_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;

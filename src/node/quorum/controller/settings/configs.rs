@@ -18,8 +18,10 @@ use kavka_concepts::self_healing::{JOURNAL, SELF_HEALING, revision_of};
 use kavka_concepts::{ConfigResource, ConfigResourceType, topic_name};
 use kavka_config::client_metrics_config::{ClientMetricsError, validate_client_metrics_config};
 use kavka_config::group_config::validate_group_config;
-use kavka_config::protected_topics::{self, PROTECTED_TOPICS};
-use kavka_config::topic_rules::{RULE_PREFIX, check_rule};
+use kavka_config::topic_guards::check_entries;
+use kavka_config::topic_guards::protected_topics::PROTECTED_TOPICS;
+use kavka_config::topic_guards::schema_checks::{CHECK_PREFIX, check_list};
+use kavka_config::topic_guards::topic_rules::{RULE_PREFIX, check_rule};
 use kavka_config::value::split_at_commas;
 use kavka_config::{ConfigDefinition, ConfigError, ConfigType};
 use kavka_config::{ConfigKey, validate_topic_config};
@@ -406,7 +408,8 @@ fn check_new_safeguards(
         .filter(|(key, text)| existing.get(*key) != Some(text))
     {
         let checked = match key.as_str() {
-            PROTECTED_TOPICS => protected_topics::check_entries(altered),
+            PROTECTED_TOPICS => check_entries(key, text),
+            _ if key.starts_with(CHECK_PREFIX) => check_list(key, text),
             _ if key.starts_with(RULE_PREFIX) => check_rule(key, text),
             _ => continue,
         };

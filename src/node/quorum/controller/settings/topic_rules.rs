@@ -1,4 +1,4 @@
-//! Holds topics to the rules of `kavka_config::topic_rules`, and finds those that break one. Pure.
+//! Holds topics to the rules of `kavka_config::topic_guards::topic_rules`, and finds those that break one. Pure.
 //!
 //! A topic that inherits its retention is measured on the broker that would keep its records longest. The
 //! notes tell what the brokers' files say.
@@ -10,7 +10,7 @@ use super::protection::is_marked;
 use kavka_concepts::copy_append::MIRROR_STATE_TOPIC;
 use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::KafkaConfig;
-use kavka_config::topic_rules::{MAX_RETENTION, Measure, TopicRules};
+use kavka_config::topic_guards::topic_rules::{MAX_RETENTION, Measure, TopicRules};
 use kavka_metadata::MetadataImage;
 use kavka_metadata::notes::{self, CLEANUP_POLICY, DEFAULT_RETENTION_MS, REGISTRY_TOPIC, RETENTION_MS};
 use kavka_metadata::partition::PartitionRegistration;

@@ -2,7 +2,7 @@ use super::*;
 use crate::settings::configs::AlterOperation::{self, Append, Delete, Set, Subtract};
 use crate::settings::configs::{RequestRoute, ResourceChanges};
 use crate::test_support::*;
-use kavka_config::topic_rules::{MAX_PARTITIONS, MIN_REPLICAS, NAME_PATTERN, rule_named_in};
+use kavka_config::topic_guards::topic_rules::{MAX_PARTITIONS, MIN_REPLICAS, NAME_PATTERN, rule_named_in};
 use kavka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kavka_protocol::messages::create_topics_request::CreatableTopic;
 use kavka_protocol::messages::{CreatePartitionsRequest, TopicName};

@@ -17,7 +17,7 @@ use kavka_concepts::placement::{self, UsableBroker};
 use kavka_concepts::{ConfigResourceType, ControllerRandom, topic_name};
 use kavka_config::KafkaConfig;
 use kavka_config::describe::{self, DescribedConfig};
-use kavka_config::topic_rules::Measure;
+use kavka_config::topic_guards::topic_rules::Measure;
 use kavka_config::validate_topic_config;
 use kavka_metadata::TopicImage;
 use kavka_metadata::notes::{MIN_INSYNC_REPLICAS, REPLICATION_FACTOR};

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -25,8 +26,10 @@ use crate::{
     ACKS_ALL, OffsetResult, OffsetSpec, Partition, PartitionKey, PartitionListener, ReplicaError,
     ReplicationConfig, TopicIdPartition,
 };
+use kavka_activity::schema_link::SchemaLink;
 use kavka_concepts::TopicPartition;
 use kavka_config::LogConfig;
+use kavka_config::topic_guards::schema_checks::CheckLists;
 use kavka_io::clock::Clock;
 use kavka_io::threads;
 use kavka_log::{
@@ -84,6 +87,9 @@ pub struct ReplicaManager {
     pub(super) is_waiting_for_space: AtomicBool,
     pub(crate) shutdown_requested: Notify,
     verifies_transactions: AtomicBool,
+    /// It is `None` if no topic is checked.
+    pub(crate) check_lists: ArcSwapOption<CheckLists>,
+    pub schema_link: Arc<SchemaLink>,
     fetch_sessions: FetchSessionCache,
     pub(crate) gate: DiskGate,
     /// `None` until the first metadata image has been applied.
@@ -110,6 +116,8 @@ impl ReplicaManager {
                 clock.clone(),
             )),
             gate,
+            check_lists: ArcSwapOption::empty(),
+            schema_link: SchemaLink::new(clock.clone()),
             directories,
             moves: Moves::default(),
             weak: weak.clone(),

@@ -107,7 +107,7 @@ fn running_broker_keeps_the_log_of_a_partition_that_a_snapshot_lacks() {
         at_once(
             fixture
                 .manager
-                .append_records(1_000, 1, false, entries.into(), &Default::default()),
+                .append_records(1_000, 1, false, entries.into(), &Default::default(), || false),
         );
     assert!(appended.into_results()[0].1.error.is_none());
     let segment_in = |folder: &str| {

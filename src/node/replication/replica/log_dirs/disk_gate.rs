@@ -423,9 +423,8 @@ impl DiskGate {
     pub async fn run_long<T: Send + 'static>(
         &self,
         log_dir: &Path,
-        work: impl Fn(Effort) -> Option<T> + Send + Sync + 'static,
+        mut work: impl FnMut(Effort) -> Option<T> + Send + 'static,
     ) -> Option<T> {
-        let work = Arc::new(work);
         let dir = self.dir(log_dir);
         let long_turns = dir.map(|dir| &dir.long_turns);
         let unlimited_turn = dir.map_or(&self.unguarded_turn, |dir| &dir.unlimited_turn);
@@ -434,12 +433,13 @@ impl DiskGate {
             (Effort::Unlimited, Some(unlimited_turn)),
         ] {
             let Some(turns) = turns else { continue };
-            let (turn, work) = (turns.clone().acquire_owned().await.ok()?, work.clone());
+            let turn = turns.clone().acquire_owned().await.ok()?;
             let timed = move || {
                 let began = Instant::now();
-                (work(effort), began.elapsed())
+                (work(effort), began.elapsed(), work)
             };
-            let (result, time) = PooledJob::start(Some(turn), timed).await?;
+            let (result, time);
+            (result, time, work) = PooledJob::start(Some(turn), timed).await?;
             LONG_WORK_TIME.set(LONG_WORK_TIME.get().saturating_add(time));
             if result.is_some() {
                 return result;

@@ -257,7 +257,7 @@ impl TwoDirs {
             let entries = vec![(TopicIdPartition::new(Uuid::nil(), name, 0), batch(b"value"))];
             let guards = Default::default();
             let appended = manager
-                .append_records(30_000, 1, false, entries.into(), &guards)
+                .append_records(30_000, 1, false, entries.into(), &guards, || false)
                 .await;
             let result = appended.into_results().remove(0).1;
             assert!(result.error.is_none(), "{result:?}");

@@ -12,6 +12,7 @@ use crate::isr::replica_state::{IsrDecision, IsrProposal, PartitionState};
 use crate::waiting::purgatory::NewBytes;
 use crate::{ACKS_ALL, ReplicaError};
 use kavka_log::producer_state::BatchStart;
+use kavka_log::validator::ValidationError;
 use kavka_log::{
     AppendOrigin, LogAppendInfo, LogError, PlannedAppend, TransactionCheck, UnifiedLog, ValidatedAppend,
     VerificationGuard, VerificationRequest,
@@ -34,6 +35,13 @@ fn new_bytes(origin: AppendOrigin, info: &LogAppendInfo) -> NewBytes {
     }
 }
 
+fn lacks_registry(error: &LogError) -> bool {
+    matches!(
+        error,
+        LogError::Validation(ValidationError::RegistryUnavailable(_))
+    )
+}
+
 impl Partition {
     /// The result's `last_leader_epoch` is the epoch to pass to `is_replicated`.
     pub(crate) fn append_as_leader(
@@ -47,7 +55,7 @@ impl Partition {
     ) -> Result<LogAppendInfo, ReplicaError> {
         let batch = self
             .log()
-            .validate(records.clone(), origin, now_ms, &Allowance::unlimited());
+            .validate(records.clone(), origin, now_ms, &Allowance::unlimited(), None);
         self.prepare_append(&batch.plan());
         self.append_validated(batch, required_acks, expected_epoch, now_ms, check)
     }
@@ -206,7 +214,7 @@ impl Partition {
                 self.refused_batches.lock().repeat_for(batch).unwrap_or(error)
             }
             // The batch itself is at fault, or the log is gone for good.
-            ReplicaError::Log(cause) if !cause.is_no_space() => error,
+            ReplicaError::Log(cause) if !cause.is_no_space() && !lacks_registry(cause) => error,
             _ => {
                 let is_first = !log.knows_producer(batch.producer_id);
                 self.refused_batches

@@ -21,11 +21,12 @@ use tokio::time::Instant;
 
 use crate::log_dirs::disk_gate::PooledJob;
 use crate::partition::DueSync;
+use crate::schema_check::{BatchCheck, UnfitInBatch};
 use crate::waiting::purgatory::{Watermark, wait_for_all};
 use crate::{ACKS_ALL, Partition, ReplicaError, ReplicaManager, TopicIdPartition};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::MARK;
-use kavka_log::validator::{RECORD_ERRORS_MAX, ValidationError};
+use kavka_log::validator::{Inspector, RECORD_ERRORS_MAX, ValidationError};
 use kavka_log::{
     AppendOrigin, LogAppendInfo, LogError, PlannedAppend, TransactionCheck, UnifiedLog, VerificationGuard,
 };
@@ -52,6 +53,7 @@ pub struct AppendResult {
     pub log_start_offset: i64,
     pub record_errors: Vec<RefusedRecord>,
     pub error_message: Option<String>,
+    pub unfit: Option<Box<UnfitInBatch>>,
 }
 
 impl AppendResult {
@@ -64,6 +66,7 @@ impl AppendResult {
             log_start_offset: info.log_start_offset,
             record_errors: Vec::new(),
             error_message: None,
+            unfit: None,
         }
     }
 
@@ -76,6 +79,7 @@ impl AppendResult {
             log_start_offset: -1,
             record_errors: Vec::new(),
             error_message: None,
+            unfit: None,
         }
     }
 
@@ -127,7 +131,19 @@ impl AppendResult {
                 })
                 .collect();
         }
+        if let Some(ValidationError::RegistryUnavailable(reason)) =
+            result.error.as_ref().and_then(of_validation)
+        {
+            result.error_message = Some(reason.clone());
+        }
         result
+    }
+}
+
+fn of_validation(error: &ReplicaError) -> Option<&ValidationError> {
+    match error {
+        ReplicaError::Log(LogError::Validation(error)) => Some(error),
+        _ => None,
     }
 }
 
@@ -190,6 +206,19 @@ struct RequestWork {
     has_waited: bool,
     /// When its searches for retried batches in remote storage give up.
     search_deadline: Option<Instant>,
+    /// When it stops waiting for schemas.
+    schema_deadline: Option<Instant>,
+}
+
+/// How a batch is to be appended.
+struct Admission {
+    origin: AppendOrigin,
+    transaction: TransactionCheck,
+    schemas: Option<Box<BatchCheck>>,
+}
+
+fn inspector(check: &mut Option<Box<BatchCheck>>) -> Option<&mut dyn Inspector> {
+    check.as_deref_mut().map(|check| check as &mut dyn Inspector)
 }
 
 /// The batches of a request. Most have only one.
@@ -327,7 +356,8 @@ impl Appended {
 pub type VerificationGuards = HashMap<TopicPartition, VerificationGuard>;
 
 impl ReplicaManager {
-    /// The first stage of a produce: appends each entry to its partition. It waits only for the writes.
+    /// The first stage of a produce: appends each entry to its partition. It waits only for the writes, and
+    /// for schemas. `is_of_node` says whether the sender may act as a node.
     pub async fn append_records(
         &self,
         timeout_ms: u64,
@@ -335,6 +365,7 @@ impl ReplicaManager {
         internal_topics_allowed: bool,
         entries: SentBatches,
         guards: &VerificationGuards,
+        is_of_node: impl Fn() -> bool,
     ) -> Appended {
         if !matches!(required_acks, -1..=1) {
             let invalid = ReplicaError::InvalidRequiredAcks { acks: required_acks };
@@ -343,18 +374,22 @@ impl ReplicaManager {
                 .map(|(id, _)| (id, AppendResult::failed(invalid.clone())));
             return Appended::done(results.collect());
         }
-        self.append_all(timeout_ms, required_acks, entries, |id| {
+        self.append_all(timeout_ms, required_acks, entries, |id, records| {
             let topic: &str = &id.topic_partition.topic;
             if !internal_topics_allowed && internal_topics::is_internal(topic) {
                 let topic = topic.to_owned();
                 return Err(ReplicaError::InvalidTopic { topic });
             }
-            let check = TransactionCheck {
+            let transaction = TransactionCheck {
                 must_be_verified: self.verifies_transactions(),
                 guard: guards.get(&id.topic_partition).copied(),
                 ..Default::default()
             };
-            Ok((AppendOrigin::Client, check))
+            Ok(Admission {
+                origin: AppendOrigin::Client,
+                transaction,
+                schemas: self.batch_check(&id.topic_partition.topic, records, &is_of_node),
+            })
         })
         .await
     }
@@ -366,23 +401,26 @@ impl ReplicaManager {
         transaction_version: i16,
         entries: Vec<(TopicIdPartition, Bytes)>,
     ) -> Appended {
-        let check = TransactionCheck {
+        let transaction = TransactionCheck {
             marker_version: transaction_version,
             ..Default::default()
         };
-        self.append_all(timeout_ms, ACKS_ALL, entries.into(), |_| {
-            Ok((AppendOrigin::Coordinator, check))
+        self.append_all(timeout_ms, ACKS_ALL, entries.into(), |_, _| {
+            Ok(Admission {
+                origin: AppendOrigin::Coordinator,
+                transaction,
+                schemas: None,
+            })
         })
         .await
     }
 
-    /// `admit` refuses a partition or returns the origin and the transaction check for its append.
     async fn append_all(
         &self,
         timeout_ms: u64,
         required_acks: i16,
         entries: SentBatches,
-        admit: impl Fn(&TopicIdPartition) -> Result<(AppendOrigin, TransactionCheck), ReplicaError>,
+        admit: impl Fn(&TopicIdPartition, &[u8]) -> Result<Admission, ReplicaError>,
     ) -> Appended {
         let mut appended = Appended::done(Results::with_capacity(entries.len()));
         let (mut work, mut record_errors_left) = (RequestWork::default(), RECORD_ERRORS_MAX);
@@ -400,7 +438,7 @@ impl ReplicaManager {
                 tokio::task::yield_now().await;
                 work.spent = 0;
             }
-            let mut result = match admit(&id) {
+            let mut result = match admit(&id, &records) {
                 Err(error) => AppendResult::failed(error),
                 Ok(admission) => {
                     let (result, written) = self
@@ -470,14 +508,13 @@ impl ReplicaManager {
         }
     }
 
-    /// Validates and appends one batch, and adds what it has done on this thread to `work`. An `Effort`
-    /// limits the work of a validation. If a brief one is not enough, both steps run on the blocking pool.
+    /// Appends one batch, and adds what it has done on this thread to `work`.
     async fn append_to_local_log(
         &self,
         id: &TopicIdPartition,
         records: Bytes,
         required_acks: i16,
-        (origin, check): (AppendOrigin, TransactionCheck),
+        mut admission: Admission,
         work: &mut RequestWork,
     ) -> (AppendResult, Option<Written>) {
         let partition = match self.partition_of_topic(id, ReplicaError::UnknownTopicId) {
@@ -487,10 +524,53 @@ impl ReplicaManager {
                 return (AppendResult::refused(error, None), None);
             }
         };
+        let (mut appended, syncing) = loop {
+            let (appended, syncing) = self
+                .validate_and_append(&partition, &records, required_acks, &mut admission, work)
+                .await;
+            match (
+                appended.as_ref().err().and_then(of_validation),
+                &mut admission.schemas,
+            ) {
+                (Some(ValidationError::SchemaAwaited), Some(check)) => {
+                    Box::pin(check.await_schemas(&mut work.schema_deadline)).await;
+                }
+                _ => break (appended, syncing),
+            }
+        };
+        if let Err(ReplicaError::Log(LogError::OutOfOrderSequence { .. })) = appended {
+            let search = partition.find_tiered_duplicate(&records, &mut work.search_deadline);
+            appended = Box::pin(search).await.unwrap_or(appended);
+        }
+        // Any other batch comes again, or was counted before.
+        let counts = match &appended {
+            Ok(info) => !info.duplicate,
+            Err(error) => matches!(of_validation(error), Some(ValidationError::InvalidRecord { .. })),
+        };
+        let (mut result, written) = finish_append(id, partition, appended, syncing);
+        result.unfit = admission
+            .schemas
+            .filter(|_| counts)
+            .and_then(|check| check.unfit.map(Box::new));
+        (result, written)
+    }
+
+    /// An `Effort` limits the work of a validation. If a brief one is not enough, both steps run on the
+    /// blocking pool.
+    async fn validate_and_append(
+        &self,
+        partition: &Arc<Partition>,
+        records: &Bytes,
+        required_acks: i16,
+        admission: &mut Admission,
+        work: &mut RequestWork,
+    ) -> (Result<LogAppendInfo, ReplicaError>, Option<Syncing>) {
+        let (origin, check) = (admission.origin, admission.transaction);
         let log = partition.log();
         let (appending, now_ms) = (partition.clone(), self.clock.now_ms());
         let validated = Effort::Brief.attempt(|allowance| {
-            let batch = log.validate(records.clone(), origin, now_ms, allowance);
+            let inspector = inspector(&mut admission.schemas);
+            let batch = log.validate(records.clone(), origin, now_ms, allowance, inspector);
             work.spent += allowance.spent();
             batch
         });
@@ -526,23 +606,33 @@ impl ReplicaManager {
             // The validation was too long for this thread.
             None => {
                 let (log_dir, clock, records) = (log.parent_dir(), self.clock.clone(), records.clone());
+                // The job hands the check back with its result.
+                let mut schemas = admission.schemas.take();
                 // The append is a part of the job, so that rebuilt batches cannot pile up in memory.
                 let append = move |effort: Effort| {
-                    let batch = effort
-                        .attempt(|allowance| log.validate(records.clone(), origin, now_ms, allowance))?;
+                    let batch = effort.attempt(|allowance| {
+                        log.validate(
+                            records.clone(),
+                            origin,
+                            now_ms,
+                            allowance,
+                            inspector(&mut schemas),
+                        )
+                    })?;
                     appending.prepare_append(&batch.plan());
-                    Some(appending.append_validated(batch, required_acks, None, clock.now_ms(), &check))
+                    let appended =
+                        appending.append_validated(batch, required_acks, None, clock.now_ms(), &check);
+                    Some((appended, schemas.take()))
                 };
-                Box::pin(self.gate.run_long(&log_dir, append)).await
+                let done = Box::pin(self.gate.run_long(&log_dir, append)).await;
+                done.map(|(appended, schemas)| {
+                    admission.schemas = schemas;
+                    appended
+                })
             }
         };
         // The gate returns `None` if the runtime has shut down.
-        let mut appended = appended.unwrap_or(Err(ReplicaError::RequestTimedOut));
-        if let Err(ReplicaError::Log(LogError::OutOfOrderSequence { .. })) = appended {
-            let search = partition.find_tiered_duplicate(&records, &mut work.search_deadline);
-            appended = Box::pin(search).await.unwrap_or(appended);
-        }
-        finish_append(id, partition, appended, syncing)
+        (appended.unwrap_or(Err(ReplicaError::RequestTimedOut)), syncing)
     }
 
     /// Appends on this thread, unless that may wait for the disk. Returns `None` if the runtime shuts down.

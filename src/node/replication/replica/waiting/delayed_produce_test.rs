@@ -52,7 +52,7 @@ async fn records_for_a_topic_do_not_get_into_another_of_its_name() {
         let guards = VerificationGuards::new();
         let appended = fixture
             .manager
-            .append_records(0, 1, false, entries.into(), &guards)
+            .append_records(0, 1, false, entries.into(), &guards, || false)
             .await;
         only(appended.into_results())
     };
@@ -99,7 +99,7 @@ async fn results_keep_the_order_of_the_entries_and_fail_one_by_one() {
     ];
     let results = fixture
         .manager
-        .append_records(1_000, -1, false, entries.into(), &Default::default())
+        .append_records(1_000, -1, false, entries.into(), &Default::default(), || false)
         .await
         .into_results();
     assert!(matches!(
@@ -409,7 +409,7 @@ async fn record_that_was_truncated_between_two_leaderships_is_not_acknowledged()
     let (entries, guards) = (vec![entry("t"), entry("u")], VerificationGuards::new());
     let appended = fixture
         .manager
-        .append_records(1_000, -1, false, entries.into(), &guards)
+        .append_records(1_000, -1, false, entries.into(), &guards, || false)
         .await;
     let waiting = tokio::spawn(appended.completed());
     tokio::task::yield_now().await;
@@ -487,7 +487,7 @@ async fn long_work_on_a_small_batch_leaves_the_worker_and_brief_work_does_not() 
     let mut long = Box::pin(
         fixture
             .manager
-            .append_records(0, 1, false, entries.into(), &guards),
+            .append_records(0, 1, false, entries.into(), &guards, || false),
     );
     tokio::select! {
         biased;
@@ -511,7 +511,7 @@ async fn append_while_syncs_hang(fixture: &Fixture, acks: i16) -> Appended {
     let guards = Default::default();
     let appended = fixture
         .manager
-        .append_records(60_000, acks, false, entries.into(), &guards)
+        .append_records(60_000, acks, false, entries.into(), &guards, || false)
         .await;
     while fixture.stalls.hanging() == 0 {
         tokio::task::yield_now().await;
@@ -614,7 +614,7 @@ fn write_without_sync(fixture: &Fixture) -> (Arc<Partition>, DueSync) {
     let (allowance, now_ms) = (Allowance::unlimited(), fixture.manager.clock.now_ms());
     let batch = partition
         .log()
-        .validate(batch(b"value"), AppendOrigin::Client, now_ms, &allowance);
+        .validate(batch(b"value"), AppendOrigin::Client, now_ms, &allowance, None);
     let written = partition.write_validated(batch, 1, None, now_ms, &Default::default());
     (partition, written.unwrap().1.unwrap())
 }
@@ -691,7 +691,7 @@ async fn partitions_of_a_request_sync_their_rolls_side_by_side_while_others_go_o
     let (appended, ()) = tokio::join!(
         fixture
             .manager
-            .append_records(1000, 1, false, entries.into(), &guards),
+            .append_records(1000, 1, false, entries.into(), &guards, || false),
         meanwhile
     );
     assert!(

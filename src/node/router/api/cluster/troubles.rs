@@ -14,7 +14,7 @@ use crate::{Broker, RequestContext};
 use kavka_client::Address;
 use kavka_concepts::activity::changes::THROTTLED_RATES;
 use kavka_concepts::copy_append::{MARK, MARK_KEY, MIRROR_STATE_TOPIC};
-use kavka_concepts::node_report::{NodeReport, TROUBLES_OF_A_KIND_MAX, TroubleKind};
+use kavka_concepts::node_report::{NodeReport, SchemaCheckReport, TROUBLES_OF_A_KIND_MAX, TroubleKind};
 use kavka_concepts::trouble_list::TroubleList;
 use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::support::is_security_class;
@@ -77,12 +77,30 @@ pub(crate) async fn broker_report(context: &RequestContext) -> Option<NodeReport
             .created_on_first_use
             .retain(|(topic, _)| may_describe(topic));
     }
+    report.schema_checks = Some(schema_checks(context, &report));
     report.self_healing = broker.healing_link.report.lock().clone();
     report.delays = broker.replica_manager.delays();
     report.produce_waits = broker.replica_manager.wait_meter().waits();
     report.is_throttle_reached = Some(broker.replica_manager.is_throttle_reached());
     report.lacks_durable_acks = !broker.current_config.load().kavka_durable_acks_enable;
     Some(report)
+}
+
+fn schema_checks(context: &RequestContext, report: &NodeReport) -> SchemaCheckReport {
+    if !report.is_complete {
+        return SchemaCheckReport::default();
+    }
+    let broker = &context.broker;
+    let mut writers = broker.clients.unfit_writers(report.now_ms);
+    writers.retain(|(_, topic, _)| {
+        context.is_authorized_quietly(AclOperation::Describe, ResourceType::Topic, topic)
+    });
+    writers.truncate(TROUBLES_OF_A_KIND_MAX);
+    SchemaCheckReport {
+        lists: broker.current_config.load().schema_checks.by_key(),
+        outage: broker.replica_manager.schema_link.outage(),
+        writers,
+    }
 }
 
 fn marks_without_state(image: &MetadataImage) -> Vec<String> {

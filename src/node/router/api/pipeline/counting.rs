@@ -6,8 +6,9 @@ use std::sync::atomic::Ordering;
 use crate::ListenerScope;
 use crate::context::RequestContext;
 use kavka_activity::clients::Access;
-use kavka_concepts::activity::clients::node_that_replicates_as;
+use kavka_concepts::activity::clients::{UnfitRecords, node_that_replicates_as};
 use kavka_protocol::{ApiError, ApiKey};
+use kavka_replica::UnfitInBatch;
 use kavka_security::acl::{AclOperation, ResourceType};
 
 impl RequestContext {
@@ -47,6 +48,23 @@ impl RequestContext {
         if let Some(tally) = &self.tally {
             tally.count_bytes(access, topic, bytes, self.now_ms);
         }
+    }
+
+    #[cold]
+    pub(crate) fn count_unfit(&self, topic: &Arc<str>, unfit: &UnfitInBatch, is_stored: bool) {
+        let Some(tally) = &self.tally else { return };
+        let (stored, refused) = if is_stored {
+            (unfit.records, 0)
+        } else {
+            (0, unfit.records)
+        };
+        let records = UnfitRecords {
+            stored,
+            refused,
+            last_ms: self.now_ms,
+            reason: unfit.reason.clone(),
+        };
+        tally.count_unfit(topic, records);
     }
 
     pub(crate) fn count_new_producer(&self) {

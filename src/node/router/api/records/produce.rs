@@ -205,9 +205,22 @@ async fn append(context: &RequestContext, mut fields: ProduceFields) -> Result<F
     let timeout_ms = fields.timeout_ms.max(0) as u64;
     let internal_topics_allowed = context.client_id_or_empty() == ADMIN_CLIENT_ID;
     let replica_manager = &context.broker.replica_manager;
+    let is_of_node = || context.has_cluster_permission(AclOperation::ClusterAction);
     let appended = replica_manager
-        .append_records(timeout_ms, acks, internal_topics_allowed, batches, &guards)
+        .append_records(
+            timeout_ms,
+            acks,
+            internal_topics_allowed,
+            batches,
+            &guards,
+            is_of_node,
+        )
         .await;
+    for (partition, result) in appended.results() {
+        if let Some(unfit) = &result.unfit {
+            context.count_unfit(&partition.topic_partition.topic, unfit, result.base_offset >= 0);
+        }
+    }
     if acks == 0 {
         return Ok(end_without_response(context, layout, appended));
     }

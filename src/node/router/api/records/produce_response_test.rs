@@ -24,6 +24,7 @@ fn answered(topics: &[(String, u128, Successes)]) -> (ResponseLayout, Vec<(Topic
         for &(index, base_offset, log_append_time_ms, log_start_offset) in partitions {
             topic.outcomes.push(PartitionOutcome::Appended(index));
             let result = AppendResult {
+                unfit: None,
                 error: None,
                 base_offset,
                 log_append_time_ms,

@@ -14,7 +14,7 @@ use crate::{Broker, RequestContext};
 use kavka_client::MISSING_PERMISSION_ADVICE;
 use kavka_concepts::failed_creation::FailedCreation;
 use kavka_config::KafkaConfig;
-use kavka_config::topic_rules::{NAME_PATTERN, rule_named_in};
+use kavka_config::topic_guards::topic_rules::{NAME_PATTERN, rule_named_in};
 use kavka_protocol::internal_topics::{
     GROUP_METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
     is_internal,

@@ -17,7 +17,7 @@ use crate::visit::Visit;
 use kavka_cluster_client::Partition;
 use kavka_cluster_client::mirror_state::STATE_TOPIC;
 use kavka_concepts::{ConfigResource, TopicPartition};
-use kavka_config::protected_topics::PROTECTED_TOPICS;
+use kavka_config::topic_guards::protected_topics::PROTECTED_TOPICS;
 
 /// The page reloads no more often, because the graph costs many requests and has at most one point a minute.
 const REFRESH_SECONDS: u32 = 60;

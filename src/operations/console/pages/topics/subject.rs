@@ -11,7 +11,7 @@ use kavka_cluster_client::internal_retention;
 use kavka_cluster_client::{Node, Partition, Topic};
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_config::describe::ConfigSource::{self, DynamicDefaultBrokerConfig, StaticBrokerConfig};
-use kavka_config::protected_topics::{PROTECTED_TOPICS, ProtectedTopics};
+use kavka_config::topic_guards::protected_topics::{PROTECTED_TOPICS, ProtectedTopics};
 use kavka_protocol::ErrorCode;
 use kavka_security::acl::AclOperation::Describe;
 

@@ -16,7 +16,7 @@ use crate::view::{Page, Tone, forms, text, widgets};
 use crate::visit::Visit;
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_concepts::TopicPartition;
-use kavka_config::protected_topics::PROTECTED_TOPICS;
+use kavka_config::topic_guards::protected_topics::PROTECTED_TOPICS;
 use kavka_protocol::ErrorCode;
 use kavka_security::acl::AclOperation::Delete;
 use kavka_tools::partitions::WHY_RECORDS_STAY;

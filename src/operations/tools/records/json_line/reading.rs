@@ -15,7 +15,8 @@ use super::{checksum_of, key_checksum_of};
 use crate::records::json_text::tokens;
 use crate::records::{Catalog, Draft, EncodeError, Encoding, Format, Part};
 use kavka_record::NO_TIMESTAMP;
-use kavka_registry::{SchemaChoice, SchemaId};
+use kavka_record::framing::SchemaId;
+use kavka_registry::SchemaChoice;
 use kavka_shell::time::{self, LIKELY_MILLISECONDS};
 
 #[derive(Debug, thiserror::Error)]

@@ -9,7 +9,7 @@ use super::{checksum_of, key_checksum_of};
 use crate::records::json_text::{on_one_line, tokens};
 use crate::records::{Decoded, Decoder, Form, Format, Part, hex};
 use kavka_cluster_client::consumer::ConsumerRecord;
-use kavka_registry::SchemaId;
+use kavka_record::framing::SchemaId;
 
 /// A program that keeps numbers as doubles rounds a whole number beyond this.
 const EXACT_MAX: u128 = 1 << 53;

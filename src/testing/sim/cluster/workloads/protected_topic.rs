@@ -9,7 +9,7 @@ use super::client::{Client, pause, topic_of};
 use super::producers::{keep_producing, keyed_record};
 use super::{Activities, Activity, Workload};
 use kavka_concepts::ConfigResource;
-use kavka_config::protected_topics::PROTECTED_TOPICS;
+use kavka_config::topic_guards::protected_topics::PROTECTED_TOPICS;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kavka_protocol::messages::delete_topics_request::DeleteTopicState;

@@ -72,7 +72,7 @@ fn append(log: &UnifiedLog, bytes: usize, must_be_durable: bool) {
         bytes,
         NOW + log.log_end_offset() + log.truncations() as i64 * 1000,
     );
-    let mut batch = log.validate(records, AppendOrigin::Client, NOW, &Allowance::unlimited());
+    let mut batch = log.validate(records, AppendOrigin::Client, NOW, &Allowance::unlimited(), None);
     batch.must_be_durable = must_be_durable;
     log.append_validated(batch, 0, NOW, &TransactionCheck::default())
         .unwrap();

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use regex::bytes::{Regex, RegexBuilder};
 
-use super::protected_topics::is_purged_by_streams;
-use super::value::{self, split_list};
-use super::{ConfigDefinition, ConfigError, KafkaConfig};
+use super::is_purged_by_streams;
+use crate::value::{self, split_list};
+use crate::{ConfigDefinition, ConfigError, KafkaConfig};
 
 /// The key of each rule begins like this.
 pub const RULE_PREFIX: &str = "kavka.topic.";

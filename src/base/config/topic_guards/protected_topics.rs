@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use super::value::split_list;
-use super::{ConfigError, KafkaConfig};
+use super::{covers, entries_of, is_purged_by_streams};
+use crate::KafkaConfig;
+use crate::value::split_list;
 
 pub const PROTECTED_TOPICS: &str = "kavka.protected.topics";
 
-/// Each entry is a topic's name, or a prefix with `*` after it.
 #[derive(Debug)]
 pub struct ProtectedTopics {
     node_id: i32,
@@ -77,38 +77,10 @@ impl ProtectedTopics {
     }
 }
 
-/// True if `entry` protects the topic `name`. If `name` is an entry too, true if `entry` makes it needless.
-pub fn covers(entry: &str, name: &str) -> bool {
-    match entry.strip_suffix('*') {
-        Some(prefix) => name.starts_with(prefix),
-        None => entry == name,
-    }
-}
-
-/// Refuses an entry that no topic could match, because its writer would feel safe.
-pub fn check_entries(configs: &BTreeMap<String, String>) -> Result<(), ConfigError> {
-    let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
-    for entry in entries_in(configs) {
-        if !entry.strip_suffix('*').unwrap_or(&entry).chars().all(is_legal) {
-            let expected = "Each entry must be the name of a topic, or a prefix with * after it";
-            return Err(ConfigError::invalid(PROTECTED_TOPICS, entry, expected));
-        }
-    }
-    Ok(())
-}
-
 fn entries_in(configs: &BTreeMap<String, String>) -> Vec<String> {
-    let lists = configs.get(PROTECTED_TOPICS).into_iter();
-    let entries = lists.flat_map(|text| split_list(text));
-    entries.filter(|entry| !entry.is_empty()).collect()
-}
-
-/// A join on a foreign key has two repartition topics with other names, in capitals unless the join is named.
-pub(super) fn is_purged_by_streams(topic: &str) -> bool {
-    let has = |part: &str| topic.to_ascii_lowercase().contains(part);
-    topic.ends_with("-repartition")
-        || (topic.ends_with("-topic")
-            && (has("-subscription-registration-") || has("-subscription-response-")))
+    configs
+        .get(PROTECTED_TOPICS)
+        .map_or_else(Vec::new, |list| entries_of(list))
 }
 
 #[cfg(test)]
