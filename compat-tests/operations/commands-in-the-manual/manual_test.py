@@ -157,7 +157,9 @@ def several_machines(terminal: Terminal) -> None:
 
 def teams(terminal: Terminal) -> None:
     home, node = terminal.home, terminal.home / "prod" / "node-1"
-    terminal.type("kavka init --hosts localhost prod\nprod/node-1/format", home)
+    terminal.type("kavka init --hosts host1 prod\nprod/node-1/format", home)
+    with open(node / "server.properties", "a") as settings:
+        settings.writelines(blocks("docs/guides/teams.md", "properties"))
     terminal.type("kavka server.properties", node)
     (home / ".config" / "kavka").mkdir(parents=True)
     shutil.copy(home / "prod/admin/profile.properties", home / ".config/kavka/prod.properties")
@@ -165,11 +167,15 @@ def teams(terminal: Terminal) -> None:
     terminal.type("kavka topics --list --command-property default.api.timeout.ms=60000", home)
     for text in blocks("docs/guides/teams.md", "yaml"):
         (home / text.split()[1]).write_text(text)
-    apply, use, drift, own = blocks("docs/guides/teams.md")
+    apply, use, drift, own, register, count, check = blocks("docs/guides/teams.md")
     terminal.type(apply, home)
     results.expect(terminal.type(use, home), "hello\n")
     assert "- topic shop-test\nThe cluster has drifted" in terminal.type(drift, home)
     results.expect(terminal.type(own, home), "No drift in topics.\n")
+    assert "with the id 1" in terminal.type(register, home)
+    counted = terminal.type(count, home)
+    assert "of User:shop-app at" in counted and "Records that fit no schema" in counted, counted
+    assert terminal.type(check, home).endswith("Refused.\n")
 
 
 def main() -> None:
