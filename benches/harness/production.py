@@ -146,23 +146,31 @@ class Application:
 
 @contextlib.contextmanager
 def running_application(system: System, cluster: Cluster, setup: Setup) -> Iterator[Application]:
+    with (
+        topic_of_brokers(system, cluster, PARTITIONS, False) as topic,
+        application_of(topic, cluster, setup) as application,
+    ):
+        yield application
+
+
+@contextlib.contextmanager
+def application_of(topic: Topic, cluster: Cluster, setup: Setup) -> Iterator[Application]:
     node, client = cluster[1], setup.client
     address = f"{node.host}:{node.other_ports['CLIENTS']}" if setup.is_secured else node.address
     authority = cluster.properties["ssl.truststore.location"] if setup.is_secured else ""
-    with topic_of_brokers(system, cluster, PARTITIONS, False) as topic:
-        application, login = Application(client, topic), (USER, secured.password_of(USER))
-        try:
-            client.ask("open", address, topic.name, setup.codec, authority, *login, setup.linger_ms)
-            # This waits until the clients have logged in and the groups have formed.
-            application.run(100, RATE)
-            yield application
-            client.ask("close")
-        except BaseException:
-            client.kill()
-            raise
-        for group in (f"{topic.name}-{number}" for number in range(GROUPS)):
-            if (committed := committed_records(cluster, group)) != application.sent:
-                raise RuntimeError(f"{client.name} has committed {committed} of {application.sent} records")
+    application, login = Application(client, topic), (USER, secured.password_of(USER))
+    try:
+        client.ask("open", address, topic.name, setup.codec, authority, *login, setup.linger_ms)
+        # This waits until the clients have logged in and the groups have formed.
+        application.run(100, RATE)
+        yield application
+        client.ask("close")
+    except BaseException:
+        client.kill()
+        raise
+    for group in (f"{topic.name}-{number}" for number in range(GROUPS)):
+        if (committed := committed_records(cluster, group)) != application.sent:
+            raise RuntimeError(f"{client.name} has committed {committed} of {application.sent} records")
 
 
 def committed_records(cluster: Cluster, group: str) -> int:

@@ -11,6 +11,9 @@ Tabs separate the words of a command:
         Sends each millisecond what is due, with that time in the value, until both groups have read it all.
         Answers the elapsed time, the median and the p99 of the latency, in microseconds. At a RATE of 0,
         Java and librdkafka send as fast as they can, but at most 20,000 records ahead of the slower group.
+    values FILE
+        Only in Java: from now on sends the values of this file, which has one in hexadecimal in each line.
+        The time replaces the first twelve zero digits, which must have the same place in all values.
     close
         Commits, and leaves the groups.
 """

@@ -3,6 +3,7 @@
 import static java.nio.charset.StandardCharsets.US_ASCII;
 
 import java.io.BufferedReader;
+import java.io.IOException;
 import java.io.InputStreamReader;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -10,6 +11,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.HashMap;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.locks.LockSupport;
@@ -21,9 +23,11 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 public final class Production {
-    static final int TIME_AT = 9, TIME_DIGITS = 12, UNREAD_MAX = 20_000;
+    static final int TIME_DIGITS = 12, UNREAD_MAX = 20_000;
     static final long ORIGIN = System.nanoTime();
     static final List<byte[]> KEYS = new ArrayList<>(), VALUES = new ArrayList<>();
+    // It changes only between runs, when the groups have read everything.
+    static int timeAt = 9;
 
     final String topic;
     final KafkaProducer<byte[], byte[]> producer;
@@ -57,7 +61,7 @@ public final class Production {
             long now = micros();
             for (var record : records) {
                 long due = 0;
-                for (int at = TIME_AT; at < TIME_AT + TIME_DIGITS; at++) {
+                for (int at = timeAt; at < timeAt + TIME_DIGITS; at++) {
                     due = due * 10 + record.value()[at] - '0';
                 }
                 latencies[read] = now - due;
@@ -103,7 +107,7 @@ public final class Production {
         while (micros() < due) LockSupport.parkNanos((due - micros()) * 1000);
         waitUntilRead(index - UNREAD_MAX);
         byte[] key = KEYS.get(index % KEYS.size()), value = VALUES.get(index % KEYS.size());
-        for (int at = TIME_AT + TIME_DIGITS - 1; at >= TIME_AT; at--, due /= 10) {
+        for (int at = timeAt + TIME_DIGITS - 1; at >= timeAt; at--, due /= 10) {
             value[at] = (byte) ('0' + due % 10);
         }
         producer.send(new ProducerRecord<>(topic, key, value), (metadata, error) -> check(error));
@@ -135,6 +139,12 @@ public final class Production {
         second.join();
     }
 
+    static void useValues(Path file) throws IOException {
+        VALUES.clear();
+        for (String line : Files.readAllLines(file)) VALUES.add(HexFormat.of().parseHex(line));
+        timeAt = new String(VALUES.get(0), US_ASCII).indexOf("0".repeat(TIME_DIGITS));
+    }
+
     public static void main(String[] arguments) throws Exception {
         Thread.setDefaultUncaughtExceptionHandler((thread, error) -> check(error));
         for (String line : Files.readAllLines(Path.of(arguments[0]))) {
@@ -148,6 +158,7 @@ public final class Production {
             String[] words = line.split("\t");
             switch (words[0]) {
                 case "open" -> load = new Production(words);
+                case "values" -> useValues(Path.of(words[1]));
                 case "close" -> load.close();
                 default -> System.out.print(load.run(Integer.parseInt(words[1]), Integer.parseInt(words[2])));
             }
