@@ -14,7 +14,7 @@ use super::{SchemaError, shorten};
 pub(super) const DATA_BYTES_MAX: usize = 32 << 20;
 /// Callers put the JSON into JSON of their own, and `serde_json` reads only 128 levels.
 pub(super) const LEVELS_MAX: usize = 100;
-const STEPS_MAX: usize = 32_000_000;
+pub(super) const STEPS_MAX: usize = 32_000_000;
 /// Once the path in an error has this length, its outer steps are replaced by an ellipsis.
 const PATH_BYTES_MAX: usize = 200;
 const TOO_MUCH_WORK: &str = "The value takes too much work with this schema";
@@ -189,7 +189,7 @@ pub(super) fn check_length(bytes: usize) -> Fallible {
 }
 
 /// What one record may still cost. A step is about one look-up in a map.
-pub(super) struct Work(usize);
+pub(super) struct Work(pub usize);
 
 impl Work {
     /// The budget for a single input: a generous fixed part, and some steps for each of its bytes.
@@ -206,17 +206,7 @@ impl Work {
     /// The budget for checking a record. Its fixed part must suffice for a small value that is tried against
     /// many branches, so the caller bounds the sum of a batch.
     pub(super) fn for_check(bytes: usize, steps_max: usize) -> Self {
-        Self(
-            bytes
-                .saturating_mul(64)
-                .saturating_add(100_000)
-                .min(STEPS_MAX)
-                .min(steps_max),
-        )
-    }
-
-    pub(super) fn left(&self) -> usize {
-        self.0
+        Self(bytes.saturating_mul(64).saturating_add(100_000).min(steps_max))
     }
 
     #[inline]

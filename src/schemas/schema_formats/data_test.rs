@@ -150,6 +150,26 @@ fn check_names_the_field_and_quotes_no_value() {
 }
 
 #[test]
+fn check_lets_no_long_text_escape_its_pattern_and_shows_no_key_of_a_map() {
+    let text =
+        r#"{"properties":{"a":{"additionalProperties":{"type":"string","pattern":"^[^<>]{1,200}$"}}}}"#;
+    let schema = parse(SchemaType::Json, text);
+    let check = |members: &str| {
+        let (outcome, _) = schema.check(format!(r#"{{"a":{{{members}}}}}"#).as_bytes(), usize::MAX);
+        outcome.map_err(|why| why.to_string())
+    };
+    assert_eq!(
+        check(r#""b":"x","secret":1"#).unwrap_err(),
+        "The field a[1] needs a string."
+    );
+    for length in [3000, 100_000] {
+        assert!(check(&format!(r#""b":"{}""#, "<html>".repeat(length))).is_err());
+    }
+    let members = Vec::from_iter((0..500).map(|key| format!(r#""{key}":"{}""#, "x".repeat(200))));
+    assert_eq!(check(&members.join(",")), Ok(()));
+}
+
+#[test]
 fn check_that_is_cut_short_has_spent_all_that_it_was_given() {
     let nulls = parse(SchemaType::Avro, r#"{"type":"array","items":"null"}"#);
     let outcome = |steps_max| {

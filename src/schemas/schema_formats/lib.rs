@@ -22,7 +22,7 @@ mod walk;
 use std::collections::HashMap;
 
 pub use self::data::{DataError, Reading, write_float};
-use self::data::{Output, Work};
+use self::data::{Output, STEPS_MAX, Work};
 pub use self::protobuf::decode_raw_protobuf;
 pub use self::walk::{Budget, Strictness};
 
@@ -174,20 +174,24 @@ impl Schema {
     /// Also returns the steps that it has taken, each about one look-up in a map. If it needs more than
     /// `steps_max`, it fails, and returns at least that many.
     pub fn check(&self, bytes: &[u8], steps_max: usize) -> (Result<(), DataError>, usize) {
-        let mut work = Work::for_check(bytes.len(), steps_max);
-        let budget = work.left();
-        let (outcome, matching_steps) = match &self.parsed {
-            Parsed::Avro(schema) => (schema.check(bytes, &mut work), 0),
-            Parsed::Protobuf(schema) => (schema.check(bytes, &mut work), 0),
-            Parsed::Json(schema) => schema.check(bytes, &mut work),
+        // Matching is charged by its worst case, which is rare. So four of its steps count as one.
+        const MATCHING_STEPS: usize = 4;
+        let steps_max = steps_max.min(STEPS_MAX);
+        let (mut work, mut matching) = (
+            Work::for_check(bytes.len(), steps_max),
+            Work(steps_max * MATCHING_STEPS),
+        );
+        let budget = work.0 + steps_max;
+        let outcome = match &self.parsed {
+            Parsed::Avro(schema) => schema.check(bytes, &mut work),
+            Parsed::Protobuf(schema) => schema.check(bytes, &mut work),
+            Parsed::Json(schema) => schema.check(bytes, &mut work, &mut matching),
         };
-        let is_spent = outcome.as_ref().is_err_and(DataError::is_out_of_work);
-        let steps = if is_spent { budget } else { budget - work.left() };
-        // Matching is charged by its worst case, which is rare.
-        (
-            outcome.map_err(DataError::without_value),
-            steps + matching_steps / 16,
-        )
+        let steps = match &outcome {
+            Err(error) if error.is_out_of_work() => steps_max,
+            _ => budget - work.0 - matching.0 / MATCHING_STEPS,
+        };
+        (outcome.map_err(DataError::without_value), steps)
     }
 
     /// Does the work that the first check would otherwise do. Returns about the memory that this adds,
@@ -232,8 +236,8 @@ impl Schema {
             Parsed::Json(schema) => {
                 // The text is sent as it is. `read_json` tolerates comments, so `decode` checks it strictly.
                 self.decode(json.as_bytes(), &mut String::new())?;
-                let (outcome, _) = schema.validate(&value, &mut { work });
-                outcome?;
+                let matching = &mut Work(STEPS_MAX);
+                schema.validate(&value, &mut { work }, matching, json::Purpose::Encoding)?;
                 plain(json.into())
             }
         };

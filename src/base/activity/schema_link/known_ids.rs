@@ -16,10 +16,10 @@ const BATCHES_MAX: usize = 256;
 const REFRESH_MS: i64 = 300_000;
 const UNUSED_MS: i64 = 3_600_000;
 /// A failure is remembered this long. Meanwhile no batch waits for its subject, so that the other topics of
-/// its connection go on.
+/// its connection go on. Counting believes the answer `Foreign` as long.
 const FAILURE_MS: i64 = 30_000;
 /// Counting must not slow a producer down. So it waits for a subject only once in this time, unless the id
-/// fits, and it believes the answer `Foreign` as long.
+/// fits. After this time it also has a foreign id looked up again, without waiting.
 const COUNTING_MS: i64 = 5000;
 const LATE: &str = "It has not answered in time.";
 
@@ -58,7 +58,7 @@ impl SubjectIds {
             asked.id == question.id
                 && match question.batch {
                     Some(batch) => asked.batches.contains(&batch),
-                    None => now_ms - *answered_ms < COUNTING_MS,
+                    None => now_ms - *answered_ms < FAILURE_MS,
                 }
         })
     }
@@ -84,8 +84,11 @@ impl KnownIds {
         let ids = self.subjects.get_mut(question.subject)?;
         let Some(fitting) = ids.fitting.get_mut(&question.id) else {
             let place = ids.place_in_foreign(question, self.now_ms)?;
-            let (asked, _) = ids.foreign.get_mut(place)?;
+            let (asked, answered_ms) = ids.foreign.get_mut(place)?;
             asked.batches.retain(|batch| Some(*batch) != question.batch);
+            if question.batch.is_none() && self.now_ms - *answered_ms >= COUNTING_MS && !ids.is_queued {
+                self.enqueue(question);
+            }
             return Some(IdAnswer::Foreign);
         };
         let answer = fitting.answer.clone();
@@ -103,6 +106,10 @@ impl KnownIds {
         let ids = self.subjects.entry(question.subject.clone()).or_default();
         if question.batch.is_none() {
             if self.now_ms < ids.counting_waits_from_ms {
+                // The answer serves the writer's next batch. A short queue keeps the next wait short.
+                if ids.questions.is_empty() {
+                    self.enqueue(question);
+                }
                 return Err(LATE.to_owned());
             }
             ids.counting_waits_from_ms = self.now_ms + COUNTING_MS;

@@ -168,6 +168,18 @@ fn counting_waits_for_made_up_ids_only_now_and_then() {
             assert_eq!(fits(link, "a", 1, None).await, Ok(false));
         }
         assert_eq!(began.elapsed(), Duration::from_millis(500));
-        assert_eq!(*registry.asked.borrow(), [1]);
+    });
+}
+
+#[test]
+fn counting_sees_a_rare_writer_beside_a_busy_one() {
+    run(async |link, _| {
+        for second in 1..200 {
+            assert_eq!(fits(link, "a", 1, None).await, Ok(false));
+            if second % 40 == 0 {
+                assert_eq!(fits(link, "a", 2, None).await, Ok(false));
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
     });
 }

@@ -20,10 +20,14 @@ use kavka_record::{BatchHeader, RawRecord, RecordError};
 
 /// How long a request waits for all its schemas. The next requests of its connection wait as long.
 const LOOK_UP_PATIENCE: Duration = Duration::from_secs(1);
-/// A small batch can inflate to gigabytes. This is some seconds of work.
-const BATCH_WORK_MAX: u64 = 16 << 30;
+/// A small batch can inflate to gigabytes. Work is charged by its worst case, and time depends on the load,
+/// so a batch is refused only if it goes on for that time after that work.
+const BATCH_WORK_MAX: u64 = 4 << 30;
+const BATCH_TIME_MAX: Duration = Duration::from_secs(5);
 /// What it costs to word a reason.
 const WORK_PER_REASON: u64 = 2000;
+/// Each dead letter of a share group has this header.
+const DEAD_LETTER_HEADER: &[u8] = b"__dlq.errors.topic";
 
 /// The records of a batch that do not fit their schemas.
 #[derive(Debug, Clone)]
@@ -40,8 +44,7 @@ impl ReplicaManager {
             .store(has_entries.then(|| Arc::new(lists.clone())));
     }
 
-    /// Returns `None` if the batch is not checked. The dead letters of share groups are not, because they
-    /// are the records that a consumer could not read.
+    /// Returns `None` if the batch is not checked.
     pub(crate) fn batch_check(
         &self,
         topic: &Arc<str>,
@@ -49,15 +52,10 @@ impl ReplicaManager {
         is_of_node: impl Fn() -> bool,
     ) -> Option<Box<BatchCheck>> {
         let checks = self.check_lists.load().as_ref()?.for_topic(topic)?;
-        let takes_dead_letters = || {
-            let image = self.metadata.load();
-            let configs = image.configs.get(&ConfigResource::topic(topic));
-            let value = configs.and_then(|configs| configs.get(TAKES_DEAD_LETTERS));
-            value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
-        };
-        if is_of_node() && takes_dead_letters() {
-            return None;
-        }
+        let image = self.metadata.load();
+        let configs = image.configs.get(&ConfigResource::topic(topic));
+        let switch = configs.and_then(|configs| configs.get(TAKES_DEAD_LETTERS));
+        let takes_dead_letters = switch.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
         // The validator refuses a batch without a header.
         let batch = BatchHeader::parse(records).ok()?.crc;
         let part_check = |part| {
@@ -73,11 +71,13 @@ impl ReplicaManager {
                 last: None,
                 foreign: None,
                 unknown: None,
+                busy_since: None,
             })
         };
         Some(Box::new(BatchCheck {
             link: self.schema_link.clone(),
             parts: Part::BOTH.map(part_check),
+            passes_dead_letters: takes_dead_letters && is_of_node(),
             is_late: false,
             unfit: None,
         }))
@@ -87,6 +87,8 @@ impl ReplicaManager {
 pub(crate) struct BatchCheck {
     link: Arc<SchemaLink>,
     parts: [Option<PartCheck>; 2],
+    /// Dead letters are the records that a consumer could not read, so they need not fit.
+    passes_dead_letters: bool,
     /// True once the request has waited for as long as it may.
     is_late: bool,
     /// What the last validation has found, whether it has refused those records or only counted them.
@@ -103,6 +105,8 @@ struct PartCheck {
     foreign: Option<SchemaId>,
     /// The first id of this validation for which there is no answer.
     unknown: Option<SchemaId>,
+    /// When this validation went beyond `BATCH_WORK_MAX`.
+    busy_since: Option<Instant>,
 }
 
 /// Why a key or a value does not fit.
@@ -169,7 +173,9 @@ impl PartCheck {
                 );
             }
             Some(IdAnswer::Fits(Some(schema))) if mode.reads_payloads => {
-                if allowance.spent() > BATCH_WORK_MAX {
+                if allowance.spent() > BATCH_WORK_MAX
+                    && self.busy_since.get_or_insert_with(Instant::now).elapsed() > BATCH_TIME_MAX
+                {
                     return misfit(
                         mode.refuses_payloads,
                         "is in a batch that takes too much work to check.".to_owned(),
@@ -192,7 +198,7 @@ impl Inspector for BatchCheck {
     fn begin(&mut self) {
         self.unfit = None;
         for part in self.parts.iter_mut().flatten() {
-            (part.last, part.unknown) = (None, None);
+            (part.last, part.unknown, part.busy_since) = (None, None, None);
         }
     }
 
@@ -201,6 +207,11 @@ impl Inspector for BatchCheck {
         record: Option<&RawRecord<'_>>,
         allowance: &Allowance,
     ) -> Result<Option<String>, RecordError> {
+        let is_dead_letter =
+            |record: &RawRecord<'_>| record.headers().any(|(key, _)| key == DEAD_LETTER_HEADER);
+        if self.passes_dead_letters && record.is_some_and(is_dead_letter) {
+            return Ok(None);
+        }
         let mut worst = None;
         for part in self.parts.iter_mut().flatten() {
             if let Some(misfit) = part.judge(record, &self.link, allowance)? {

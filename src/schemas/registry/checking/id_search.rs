@@ -23,6 +23,10 @@ const CONTEXTS_MAX: usize = 20;
 /// About what a parsed schema takes for each byte of its text.
 const MEMORY_PER_BYTE: usize = 8;
 
+fn after_topic<'a>(subject: &'a str, checked: &CheckedSubject) -> Option<&'a str> {
+    subject.strip_prefix(&*checked.topic)?.strip_prefix('-')
+}
+
 impl RegistryClient {
     pub(super) async fn answer(&self, subject: &CheckedSubject, id: SchemaId) -> LookUpResult {
         let search = async {
@@ -58,20 +62,20 @@ impl RegistryClient {
             return Ok(None);
         }
         let found = match self.find_schema(id, &own, Waiting::Yielding).await {
-            Err(RegistryCallError::Unusable(reason)) if is_own => {
+            Err(RegistryCallError::Unusable(reason)) => {
+                // Without the schema, the name of its record is unknown.
+                let is_of_topic = |name| after_topic(name, checked).is_some_and(|rest| !rest.contains('-'));
+                if !is_own && !names().any(is_of_topic) {
+                    return Ok(None);
+                }
                 warn!("Only the id is checked in the topic {}. {reason}", checked.topic);
                 return Ok(Some((IdAnswer::Fits(None), 0)));
             }
             found => found?,
         };
-        let is_record_name = |name: &str| {
-            let after_topic = name
-                .strip_prefix(&*checked.topic)
-                .and_then(|it| it.strip_prefix('-'));
-            after_topic
-                .into_iter()
-                .chain([name])
-                .any(|it| found.schema.has_record_name(it))
+        let is_record_name = |name| {
+            let mut candidates = after_topic(name, checked).into_iter().chain([name]);
+            candidates.any(|it| found.schema.has_record_name(it))
         };
         if !is_own && !names().any(is_record_name) {
             return Ok(None);
@@ -126,14 +130,36 @@ impl RegistryClient {
         struct VersionOfSubject {
             subject: String,
         }
-        let target = format!("/schemas/ids/{number}/versions?deleted=true");
-        let versions: Vec<VersionOfSubject> =
-            match self.get_for_subject(&target, subject, Waiting::Yielding).await {
-                Err(RegistryCallError::Refused {
-                    code: NO_SUCH_SCHEMA, ..
-                }) => Vec::new(),
-                versions => versions?,
-            };
-        Ok(Vec::from_iter(versions.into_iter().map(|it| it.subject)))
+        let target = |list| format!("/schemas/ids/{number}/{list}?deleted=true");
+        let is_missing = |error: &RegistryCallError| {
+            matches!(
+                error,
+                RegistryCallError::Refused {
+                    code: NO_SUCH_SCHEMA,
+                    ..
+                }
+            )
+        };
+        // Redpanda's list of versions has no deleted ones, and some other registries have only that list.
+        let subjects = match self
+            .get_for_subject(&target("subjects"), subject, Waiting::Yielding)
+            .await
+        {
+            Err(error) if error.is_not_found() && !is_missing(&error) => {
+                let versions = self
+                    .get_for_subject(&target("versions"), subject, Waiting::Yielding)
+                    .await;
+                versions
+                    .map(|all: Vec<VersionOfSubject>| Vec::from_iter(all.into_iter().map(|it| it.subject)))
+            }
+            subjects => subjects,
+        };
+        subjects.or_else(|error| {
+            if is_missing(&error) {
+                Ok(Vec::new())
+            } else {
+                Err(error)
+            }
+        })
     }
 }

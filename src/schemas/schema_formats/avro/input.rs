@@ -16,9 +16,7 @@ impl<'a> Input<'a> {
     pub fn integer(&mut self, bits: u32) -> Fallible<i64> {
         match self.long()? {
             number if bits == 64 || i32::try_from(number).is_ok() => Ok(number),
-            number => Err(DataError::new(format!(
-                "has the number {number}, which is no int"
-            ))),
+            _ => Err(DataError::new("has a number that is no int")),
         }
     }
 

@@ -18,7 +18,7 @@ use indexmap::{IndexMap, IndexSet};
 
 pub(super) use self::cover::compare;
 use self::number::Number;
-pub(super) use self::validate::copy_on_one_line;
+pub(super) use self::validate::{Purpose, copy_on_one_line};
 use super::value::{Scanner, Token, Value};
 use super::{Outcome, hash};
 

@@ -1,17 +1,17 @@
 //! Compiles the patterns of a JSON Schema once, and matches texts against them. Pure.
 //!
 //! Compiling and matching have budgets of their own, and are charged in advance, by the size limit. A pattern
-//! for which no budget is left is not checked.
+//! that cannot be compiled within its budget is not checked.
 
 use std::collections::HashMap;
 
 use regex::{Regex, RegexBuilder};
 
-use super::super::data::Work;
+use super::super::data::{Fallible, STEPS_MAX, Work};
 use super::{Json, Node};
 
-/// The limits on the size of a compiled regex. A larger one costs more work, so the small one is tried first.
-const REGEX_SIZE_LIMITS: [usize; 2] = [1 << 14, 1 << 20];
+/// The limits on the size of a compiled regex. A larger one costs more work, so they are tried in turn.
+const REGEX_SIZE_LIMITS: [usize; 4] = [1 << 14, 1 << 16, 1 << 18, 1 << 20];
 
 pub(in super::super) struct Patterns {
     /// Beside each regex is its size limit. A pattern that cannot be compiled has `None`.
@@ -21,8 +21,7 @@ pub(in super::super) struct Patterns {
 impl Json {
     pub(in super::super) fn patterns(&self) -> &Patterns {
         self.patterns.get_or_init(|| {
-            // This gives the largest budget, which is still limited.
-            let (mut compiled, mut work) = (HashMap::new(), Work::for_input(usize::MAX));
+            let (mut compiled, mut work) = (HashMap::new(), Work(STEPS_MAX));
             for node in &self.nodes {
                 let Node::Rules(rules) = node else { continue };
                 for pattern in rules.pattern.iter().chain(rules.pattern_properties.keys()) {
@@ -56,11 +55,13 @@ impl Patterns {
         self.compiled.values().flatten().map(|(_, size)| 2 * size).sum()
     }
 
-    /// Returns `None` if the pattern cannot be checked.
-    pub(super) fn matches(&self, pattern: &str, text: &str, work: &mut Work) -> Option<bool> {
-        let (regex, size) = self.compiled.get(pattern)?.as_ref()?;
-        work.spend((size / 512).saturating_mul(text.len())).ok()?;
-        Some(regex.is_match(text))
+    /// Returns `None` if the pattern is not compiled.
+    pub(super) fn matches(&self, pattern: &str, text: &str, work: &mut Work) -> Fallible<Option<bool>> {
+        let Some(Some((regex, size))) = self.compiled.get(pattern) else {
+            return Ok(None);
+        };
+        work.spend((size / 512).saturating_mul(text.len()))?;
+        Ok(Some(regex.is_match(text)))
     }
 }
 

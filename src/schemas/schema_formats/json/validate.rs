@@ -63,31 +63,40 @@ pub(in super::super) fn copy_on_one_line(bytes: &[u8], out: &mut Output<'_>) -> 
 }
 
 impl Json {
-    /// Returns the steps that matching patterns has taken. They have a budget of their own.
-    pub(in super::super) fn validate(&self, value: &Value, work: &mut Work) -> (Fallible, usize) {
+    /// Matching patterns has a budget of its own.
+    pub(in super::super) fn validate(
+        &self,
+        value: &Value,
+        work: &mut Work,
+        matching: &mut Work,
+        purpose: Purpose,
+    ) -> Fallible {
         let mut validator = Validator {
             nodes: &self.nodes,
             work,
             patterns: self.patterns(),
-            // This gives the largest budget, which is still limited.
-            matching: Work::for_input(usize::MAX),
+            matching,
+            purpose,
         };
-        let before = validator.matching.left();
-        let outcome = validator.node(self.root, value, 0).map(drop);
-        (outcome, before - validator.matching.left())
+        validator.node(self.root, value, 0).map(drop)
     }
 
     /// Like `validate`, for the bytes of a record.
-    pub(in super::super) fn check(&self, bytes: &[u8], work: &mut Work) -> (Fallible, usize) {
-        match strict_json(bytes).and_then(read_json) {
-            Ok(value) => self.validate(&value, work),
-            Err(error) => (Err(error), 0),
-        }
+    pub(in super::super) fn check(&self, bytes: &[u8], work: &mut Work, matching: &mut Work) -> Fallible {
+        self.validate(&read_json(strict_json(bytes)?)?, work, matching, Purpose::Check)
     }
 
     pub(in super::super) fn title(&self) -> Option<&str> {
         self.document.get("title")?.text()
     }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(in super::super) enum Purpose {
+    /// A user writes a record, and sees the error. Patterns are passed over once their budget is spent.
+    Encoding,
+    /// A broker guards a topic. No long text may escape its pattern, and others see the error too.
+    Check,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -100,7 +109,8 @@ struct Validator<'a> {
     nodes: &'a [Node],
     work: &'a mut Work,
     patterns: &'a Patterns,
-    matching: Work,
+    matching: &'a mut Work,
+    purpose: Purpose,
 }
 
 impl<'a> Validator<'a> {
@@ -233,6 +243,14 @@ impl<'a> Validator<'a> {
         }
     }
 
+    /// Returns `None` if the pattern is not checked.
+    fn matches(&mut self, pattern: &str, text: &str) -> Fallible<Option<bool>> {
+        match self.patterns.matches(pattern, text, self.matching) {
+            Err(_) if self.purpose == Purpose::Encoding => Ok(None),
+            outcome => outcome,
+        }
+    }
+
     fn string(&mut self, rules: &'a Rules, text: &str, value: &Value) -> Fallible<bool> {
         let pattern_bytes = rules.pattern.as_ref().map_or(0, String::len);
         self.work.spend(text.len() / 64 + pattern_bytes / 64)?;
@@ -242,7 +260,7 @@ impl<'a> Validator<'a> {
         let Some(pattern) = &rules.pattern else {
             return Ok(is_sure);
         };
-        match self.patterns.matches(pattern, text, &mut self.matching) {
+        match self.matches(pattern, text)? {
             Some(true) => Ok(is_sure),
             Some(false) => {
                 let what = format!("a string that matches {}", excerpt(pattern));
@@ -306,10 +324,15 @@ impl<'a> Validator<'a> {
     fn object(&mut self, rules: &'a Rules, whole: &Value, members: &Members, depth: usize) -> Fallible<bool> {
         check_count(rules.property_count, members.len(), "fields")?;
         let mut is_sure = true;
-        for (name, member) in members {
-            is_sure &= self
-                .member(rules, name, member, depth)
-                .map_err(|error| error.within(name))?;
+        let has_fixed_names = rules.other_properties == NOTHING && rules.pattern_properties.is_empty();
+        let shows_names = has_fixed_names || self.purpose == Purpose::Encoding;
+        for (index, (name, member)) in members.iter().enumerate() {
+            // Any other name may be the key of a map, and so a part of the record's contents.
+            let place = |error: DataError| match shows_names || rules.properties.contains_key(name) {
+                true => error.within(name),
+                false => error.at(index),
+            };
+            is_sure &= self.member(rules, name, member, depth).map_err(place)?;
         }
         for name in &rules.required {
             self.work.spend(1 + name.len() / 64)?;
@@ -335,7 +358,7 @@ impl<'a> Validator<'a> {
         let mut are_patterns_sure = true;
         for (pattern, node) in &rules.pattern_properties {
             self.work.spend(1 + pattern.len() / 64)?;
-            match self.patterns.matches(pattern, name, &mut self.matching) {
+            match self.matches(pattern, name)? {
                 Some(true) => nodes.push(node),
                 Some(false) => {}
                 None => are_patterns_sure = false,
