@@ -69,6 +69,11 @@ public class Agent {
 
     static Object datum(Schema type, JsonNode value) throws Exception {
         if (type.getType() == Schema.Type.ENUM) return new GenericData.EnumSymbol(type, value.asText());
+        if (type.getType() == Schema.Type.ARRAY) {
+            var items = new ArrayList<>();
+            for (JsonNode item : value) items.add(datum(type.getElementType(), item));
+            return items;
+        }
         if (type.getType() != Schema.Type.RECORD) return JSON.treeToValue(value, Object.class);
         var record = new GenericData.Record(type);
         for (var field : type.getFields()) record.put(field.pos(), datum(field.schema(), value.get(field.name())));
