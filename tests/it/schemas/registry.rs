@@ -90,10 +90,10 @@ fn record(name: &str) -> Value {
     json!({ "schema": json!({ "type": "record", "name": name, "fields": [] }).to_string() })
 }
 
-struct LoneRegistry(Child, Port);
+pub struct LoneRegistry(Child, pub Port);
 
 impl LoneRegistry {
-    fn start(node: &Node, variables: &[(&str, &str)]) -> Self {
+    pub fn start(node: &Node, variables: &[(&str, &str)]) -> Self {
         let (mut command, port) = (kavka_command(&[]), Port::free());
         command
             .arg("schema-registry")

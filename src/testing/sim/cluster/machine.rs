@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 
 use super::bucket::SimBucket;
 use super::process::{Process, WALL_CLOCK_START_MS};
+use super::registry::serve_schemas;
 use super::self_healing::run_healer;
 use super::self_healing::sized_disk::SizedDisk;
 use crate::isolation::{note, now_ms};
@@ -39,6 +40,7 @@ pub struct Machine {
     pub away_until_ms: i64,
     /// Only a broker that runs a healer has this view of its disk.
     pub sized_disk: Option<SizedDisk>,
+    pub looks_up_schemas: bool,
     /// When its last node ended.
     pub ended_ms: i64,
     /// When a fault that had filled its disk last ended.
@@ -97,6 +99,7 @@ impl Machine {
             starts_at_ms: 0,
             away_until_ms: 0,
             sized_disk: None,
+            looks_up_schemas: false,
             ended_ms: 0,
             was_full_ms: None,
             may_fail: false,
@@ -120,11 +123,15 @@ impl Machine {
             Arc::new(bucket.clone()),
         );
         let healer = self.sized_disk.is_some().then(|| (self.host, clock.clone()));
+        let schema_reader = self.looks_up_schemas.then_some(self.host);
         process.spawn(async move {
             let on_built = |services: Arc<Broker>| {
                 // A healer sends nothing until its broker is unfenced and elected.
                 if let Some((host, clock)) = healer {
                     tokio::task::spawn_local(run_healer(host, services.clone(), clock));
+                }
+                if let Some(host) = schema_reader {
+                    tokio::task::spawn_local(serve_schemas(host, services.clone()));
                 }
                 drop(shared.services.set(services));
             };

@@ -46,6 +46,7 @@ mod setup;
 mod status_test;
 mod tiering_test;
 mod timings;
+mod topic_rules_test;
 mod workloads;
 mod world;
 

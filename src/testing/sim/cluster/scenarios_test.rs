@@ -83,6 +83,7 @@ impl Scene {
             first_level: None,
             hazard: None,
             healing: None,
+            looks_up_schemas: false,
         };
         change(&mut setup);
         let mut world = World::start(setup);

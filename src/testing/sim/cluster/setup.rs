@@ -161,6 +161,8 @@ pub struct Setup {
     pub first_level: Option<i16>,
     pub hazard: Option<Hazard>,
     pub healing: Option<Healing>,
+    /// Each broker then reads the topic of the schemas, as soon as it must check a record.
+    pub looks_up_schemas: bool,
 }
 
 /// A fault from which a cluster does not recover by itself, so that only runs with an operator have it.
@@ -198,6 +200,7 @@ impl Setup {
             first_level: None,
             hazard: None,
             healing: None,
+            looks_up_schemas: false,
         }
     }
 

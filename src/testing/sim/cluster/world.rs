@@ -79,6 +79,7 @@ impl World {
         if self.setup.healing.is_some() && self.setup.brokers.contains(&id) {
             machine.sized_disk = Some(SizedDisk::new(machine.disk.clone()));
         }
+        machine.looks_up_schemas = self.setup.looks_up_schemas && self.setup.brokers.contains(&id);
         self.setup.format(id, &machine.disk, Formatting::NewCluster);
         self.machines.insert(id, machine);
     }

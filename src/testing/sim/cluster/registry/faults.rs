@@ -187,7 +187,7 @@ impl Injector<'_> {
     }
 }
 
-fn both_ways(host: HostId, others: &[HostId]) -> Vec<(HostId, HostId)> {
+pub fn both_ways(host: HostId, others: &[HostId]) -> Vec<(HostId, HostId)> {
     let others = others.iter().copied().filter(|other| *other != host);
     others.flat_map(|other| [(host, other), (other, host)]).collect()
 }

@@ -1,6 +1,7 @@
 //! Runs each instance of the registry on a machine of its own. In the place of HTTP, a request and its
 //! response are the two frames of one connection, so that they meet the faults of the network too.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
@@ -15,12 +16,14 @@ use super::super::setup::BROKER_PORT;
 use super::super::workloads::client::pause;
 use super::super::world::World;
 use crate::isolation::note;
+use kavka_api::Broker;
 use kavka_client::{Address, Connector};
 use kavka_cluster_client::ClientSettings;
 use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::sim_network::{HostId, SimHost, SimStream};
 use kavka_registry::{
     ApiRequest, ApiResponse, ForwardFailure, Forwarder, Identity, Permissions, Registry, RegistrySettings,
+    serve_from_topic,
 };
 use kavka_security::acl::AclOperation;
 
@@ -124,6 +127,18 @@ async fn run(host: HostId, brokers: Vec<HostId>, clock: Arc<TelltaleClock>, has_
         let stream = listener.accept().await;
         spawn_local(serve(registry.clone(), stream, has_logins));
     }
+}
+
+/// The instance inside a broker, which only reads, and answers the questions of that broker's checks.
+pub async fn serve_schemas(host: HostId, broker: Arc<Broker>) -> Infallible {
+    let mut settings = RegistrySettings::new(Identity::default());
+    settings.request_timeout = REQUEST_TIMEOUT;
+    let address = Address::new(SimHost::ip_of(host).to_string(), BROKER_PORT);
+    let (link, connector) = (
+        &broker.replica_manager.schema_link,
+        Connector::new("registry", REQUEST_TIMEOUT),
+    );
+    Box::pin(serve_from_topic(link, settings, address, connector)).await
 }
 
 async fn serve(registry: Arc<Registry>, stream: SimStream, has_login: bool) {

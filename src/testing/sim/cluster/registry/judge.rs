@@ -103,7 +103,7 @@ pub fn version_in(json: &Value) -> (Place, Version) {
     (place, version)
 }
 
-fn records_in(batch: &StoredBatch) -> Vec<Record> {
+pub fn records_in(batch: &StoredBatch) -> Vec<Record> {
     records_of(&batch.bytes).unwrap().map(Result::unwrap).collect()
 }
 

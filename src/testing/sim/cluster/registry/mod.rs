@@ -5,14 +5,17 @@
 //! users       register, delete, configure and read at random instances
 //! faults      strikes instances and brokers, but never loses a committed record
 //! judge       replays every record that was ever committed, and compares the answers with that
+//! checked     runs of their own, in which the brokers check the records of `writers` against their schemas
 //! ```
 //!
 //! Of an instance, only HTTP is replaced. A run has few nodes and few seconds, so that a seed is cheap.
 
+mod checked;
 mod faults;
 mod instances;
 mod judge;
 mod users;
+mod writers;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -23,6 +26,7 @@ use super::workloads::admin::Topic;
 use super::world::World;
 use crate::isolation::{Isolated, now_ms};
 use instances::Instances;
+pub use instances::serve_schemas;
 use judge::{EXPIRED_TOMBSTONE, Judge, TWO_SCHEMAS};
 use kavka_concepts::ConfigResource;
 use kavka_io::sim_network::HostId;
@@ -57,8 +61,8 @@ const AGREEMENT_MS_MAX: i64 = 10_000;
 const SHARING_ROUNDS_MAX: u32 = 20;
 
 /// Starts one node, or two brokers with a controller that no fault strikes.
-fn start_cluster() -> World {
-    let (brokers, voters) = match fastrand::bool() {
+fn start_cluster(is_one_node: bool, looks_up_schemas: bool) -> World {
+    let (brokers, voters) = match is_one_node {
         true => (vec![1], vec![1]),
         false => (vec![1, 2], vec![5]),
     };
@@ -72,6 +76,7 @@ fn start_cluster() -> World {
         replica_lag_ms: 800,
         segment_bytes: 100_000,
         log_dir_count: 1,
+        looks_up_schemas,
         ..Setup::random()
     });
     let brokers = world.setup.brokers.clone();
@@ -86,7 +91,8 @@ fn start_cluster() -> World {
 }
 
 fn simulate(_seed: u64) {
-    let mut world = start_cluster();
+    let looks_up_schemas = false;
+    let mut world = start_cluster(fastrand::bool(), looks_up_schemas);
     let judge = Rc::new(RefCell::new(Judge::new(world.invariants.clone())));
     let (instances, mut activities) = (Instances::random(), Activities::default());
     let hosts = Vec::from_iter(FRESH + 1..=FRESH + pick(&[2, 2, 3]));

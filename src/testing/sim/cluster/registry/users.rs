@@ -75,6 +75,17 @@ pub async fn keep_asking(judge: &Rc<RefCell<Judge>>, hosts: &[HostId], activity:
     }
 }
 
+/// Retries at random instances until the subject has one more schema. Returns its id.
+pub async fn register_new(judge: &Rc<RefCell<Judge>>, hosts: &[HostId], subject: &str) -> i32 {
+    let schema = new_schema();
+    loop {
+        match User::new(judge, pick(hosts)).register(subject, &schema).await {
+            Ok((_, (_, id))) => return id as i32,
+            Err(Unanswered) => pause(20..100).await,
+        }
+    }
+}
+
 /// Deletes softly, and then mostly for good. Each step goes to a random instance.
 async fn delete_in_two_steps(
     judge: &Rc<RefCell<Judge>>,

@@ -96,6 +96,11 @@ pub fn produce_request(
             &[],
         );
     }
+    request_with_batch(partition, batch)
+        .with_transactional_id(transactional_id.map(|id| TransactionalId(text(id))))
+}
+
+pub fn request_with_batch(partition: &TopicPartition, batch: BatchBuilder) -> ProduceRequest {
     let data = PartitionProduceData::default()
         .with_index(partition.partition)
         .with_records(Some(batch.build().unwrap()));
@@ -103,7 +108,6 @@ pub fn produce_request(
         .with_name(topic_of(partition))
         .with_partition_data(vec![data]);
     ProduceRequest::default()
-        .with_transactional_id(transactional_id.map(|id| TransactionalId(text(id))))
         .with_acks(-1)
         .with_timeout_ms(3000)
         .with_topic_data(vec![topic])
