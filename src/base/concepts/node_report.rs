@@ -5,7 +5,7 @@
 //! DescribeQuorum. Both answer only a user who may describe the cluster. The report is JSON, so that a tool
 //! can read the report of a newer node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,12 @@ pub const TROUBLES_OF_A_KIND_MAX: usize = 1000;
 /// The diagnosis and the console show their refusals to their user, so no node counts them.
 pub const STATUS_CLIENT_ID: &str = "kavka-status";
 pub const CONSOLE_CLIENT_ID: &str = "kavka-console";
+/// Quotas and the log of requests know the schema registry by this name, and the ids of its members begin
+/// with it.
+pub const REGISTRY_CLIENT_ID: &str = "kavka-schema-registry";
+/// No ACL names a topic with this ending, so whoever may describe it has a permission for its whole prefix.
+/// `kavka apply` asks for such topics, and no node counts their absence.
+pub const PROBE_ENDING: &str = "any-topic.kavka-apply";
 /// A replica is late if it takes this long to get or sync the records that its leader has.
 pub const REPLICA_LATE_MS: u64 = 50;
 /// A timer is late if it runs this long after it was due.
@@ -100,6 +106,8 @@ pub struct NodeReport {
 pub struct SchemaCheckReport {
     /// The entries of each list of checked topics, by its key.
     pub lists: BTreeMap<String, Vec<String>>,
+    /// Those entries that check no topic.
+    pub unmatched: BTreeSet<String>,
     /// Why the broker has lately failed to look up a schema.
     pub outage: Option<String>,
     /// The applications that have lately written unfit records, each with the topic.

@@ -13,7 +13,7 @@
 //! | bulk: two to four | large requests, small ones with large answers (`bulk.rs`), remote reads |
 //! | control: three | controller listeners, the controller, heartbeats, raft's requests |
 //! | one each | raft, the metadata loader, log lines, HTTP, the console, each page or look-up |
-//! | with their features | the healer; the schema registry; the audit file; Strimzi's watchers of files |
+//! | with their features | the healer; the registry and its client; the audit file; Strimzi's file watchers |
 //! | lookouts (`lookout.rs`) | each wakes an idle tokio worker to poll sockets while another one is busy |
 //! | background | retention, checkpoints, the cleaner, the scrub, log moves, heap trimming, key stores |
 

@@ -14,10 +14,12 @@ use crate::files::values::Scope;
 use crate::files::{Files, writer};
 use crate::plan::{Change, Plan, Wishes, plan, report};
 use crate::survey::{Found, survey};
+use kavka_cluster_client::admin::configs::ConfigChange;
 use kavka_cluster_client::{Cluster, Properties};
 use kavka_concepts::ConfigResource;
 use kavka_copying::sentences::{naming, some_of};
 use kavka_io::escapes::with_escapes;
+use kavka_protocol::ErrorCode;
 use kavka_security::sasl::jaas;
 use kavka_shell::connection::broker_flags;
 use kavka_shell::files::{read_stdin, read_text};
@@ -268,6 +270,24 @@ async fn refuse_configs(cluster: &Cluster, files: &Files, found: &Found) -> Tool
             files.place_of(&format!("default {key}"))
         );
     }
+    // kavka's own keys do not depend on each other, so each can be validated by itself.
+    for (key, value) in files
+        .wanted
+        .defaults
+        .iter()
+        .filter(|(key, _)| key.starts_with("kavka."))
+    {
+        let (defaults, change) = (
+            ConfigResource::broker_default(),
+            ConfigChange::Set(key.clone(), value.clone()),
+        );
+        if found.state.defaults.get(key) != Some(value)
+            && let Err(error) = cluster.validate_config(&defaults, change).await
+            && [ErrorCode::InvalidConfig, ErrorCode::InvalidRequest].contains(&error.code())
+        {
+            fail!("{}: {error}", files.place_of(&format!("default {key}")));
+        }
+    }
     Ok(())
 }
 
@@ -343,9 +363,9 @@ fn passwords(files: &Files, plan: &Plan) -> ToolResult<Passwords> {
                 let text = std::env::var(variable);
                 text.map_err(|_| "its variable is not set".to_owned())
             }
-            Some(PasswordSource::File(path)) => {
-                kavka_config::text::read(path).map_err(|error| format!("its file cannot be read: {error}"))
-            }
+            Some(PasswordSource::File(path)) => kavka_config::text::read(path).map_err(|error| {
+                format!("its file, whose path begins at the YAML file, cannot be read: {error}")
+            }),
             None => continue,
         };
         let cause = match text.as_ref().map(|it| it.trim_end_matches(['\r', '\n'])) {

@@ -18,6 +18,7 @@ use kavka_cluster_client::admin::configs::ConfigEntry;
 use kavka_cluster_client::admin::quotas::QuotaMatch;
 use kavka_cluster_client::{Cluster, ClusterError, Partition, Route, overlapped};
 use kavka_concepts::client_quotas::{CLIENT_ID, IP, USER};
+use kavka_concepts::node_report::PROBE_ENDING;
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_config::describe::ConfigSource;
 use kavka_copying::acls::guards::may_allow_everyone;
@@ -28,8 +29,6 @@ use kavka_security::acl::{ResourceType, codes};
 use kavka_security::sasl::scram::MIN_ITERATIONS;
 use kavka_shell::{ToolError, ToolResult, fail};
 
-/// No ACL names a topic with this ending, so whoever may describe it has a permission for its whole prefix.
-const PROBE: &str = "any-topic.kavka-apply";
 /// A broker that is silent for so long is not the one to read from.
 const CHOICE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -293,7 +292,7 @@ async fn refuse_hidden(cluster: &Cluster, entries: BTreeSet<String>) -> ToolResu
     let probe = |entry: &str| {
         entry
             .strip_suffix('*')
-            .map_or(entry.to_owned(), |prefix| format!("{prefix}{PROBE}"))
+            .map_or(entry.to_owned(), |prefix| format!("{prefix}{PROBE_ENDING}"))
     };
     let mut by_probe = BTreeMap::from_iter(entries.into_iter().map(|entry| (probe(&entry), entry)));
     let hidden = cluster

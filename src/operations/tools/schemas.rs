@@ -132,8 +132,11 @@ fn with_advice(error: RegistryCallError) -> ToolError {
         // This advice is only for http, because with https the cause is more likely a certificate.
         RegistryCallError::Unreachable { url, .. } if url.starts_with("http:") => format!(
             "{error} A node serves one with kavka.schema.registry.listener=localhost:8081, and --url \
-             names another."
+             names another, with https:// if it has TLS."
         ),
+        RegistryCallError::Unreachable { reason, .. } if reason.contains("trust store") => {
+            format!("{error} Give schema.registry.ssl.truststore.location in the file of --command-config.")
+        }
         RegistryCallError::Refused { status: 401, .. } => format!(
             "The schema registry needs a valid login, as {REGISTRY_LOGIN}=USER:PASSWORD in the file \
              of --command-config, or a {REGISTRY_TOKEN} there. It says: {error}"

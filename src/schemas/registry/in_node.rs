@@ -15,11 +15,12 @@ use super::cluster::Identity;
 use super::for_console::{OwnRegistry, RunningRegistry};
 use super::gate::{Gate, LOGIN_TIMEOUT, LoginListener};
 use super::port::RegistryPort;
+use super::remote;
 use super::service::{Registry, RegistrySettings};
-use super::{CLIENT_ID, remote};
 use kavka_activity::node_view::{NodeView, Observer};
 use kavka_client::{Address, Connector};
 use kavka_cluster_client::ClientSettings;
+use kavka_concepts::node_report::REGISTRY_CLIENT_ID;
 use kavka_config::{ConfigError, KafkaConfig, authorizer_config};
 use kavka_io::clock::SystemClock;
 use kavka_io::threads;
@@ -205,7 +206,7 @@ fn login_listener(config: &KafkaConfig) -> Result<Option<LoginListener>, ConfigE
             .any(|advertised| advertised.listener_name == *name);
         let is_candidate = is_chosen && is_advertised && !mechanisms.is_empty();
         if is_candidate && !web_port::requires_certificate(config, listener) {
-            let mut connector = Connector::new(CLIENT_ID, LOGIN_TIMEOUT);
+            let mut connector = Connector::new(REGISTRY_CLIENT_ID, LOGIN_TIMEOUT);
             if let Some(tls) = web_port::tls_to(config, listener, TLS_NAME)? {
                 connector = connector.with_tls(tls);
             }

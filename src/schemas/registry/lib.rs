@@ -64,8 +64,6 @@ pub use {
     service::{ForwardFailure, Forwarder, Registry, RegistrySettings},
 };
 
-/// Quotas and the log of requests know the registry by this name, and the ids of its members begin with it.
-const CLIENT_ID: &str = "kavka-schema-registry";
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 /// An instance sets this header on a request that it passes on to the writer.
 const FORWARDED_HEADER: &str = "X-Forward";

@@ -19,6 +19,7 @@ use super::error::{Code, RegistryResult};
 use super::state::State;
 use kavka_cluster_client::{ClientSettings, Cluster};
 use kavka_concepts::activity::changes::Deed;
+use kavka_concepts::node_report::REGISTRY_CLIENT_ID;
 use kavka_io::clock::Clock;
 use kavka_io::threads;
 use kavka_metrics::lower_priority;
@@ -108,7 +109,7 @@ impl Registry {
         clock: Arc<dyn Clock>,
         forwarder: Forwarder,
     ) -> Arc<Self> {
-        client.connector = client.connector.with_client_id(super::CLIENT_ID);
+        client.connector = client.connector.with_client_id(REGISTRY_CLIENT_ID);
         let cluster =
             Cluster::new(client).with_timeouts(2 * settings.request_timeout, settings.request_timeout);
         Arc::new(Self {

@@ -170,6 +170,16 @@ fn check_lets_no_long_text_escape_its_pattern_and_shows_no_key_of_a_map() {
 }
 
 #[test]
+fn check_takes_a_group_in_the_place_of_a_message() {
+    let schema = parse(
+        SchemaType::Protobuf,
+        "message A { optional A a = 1; optional int32 b = 2; }",
+    );
+    let fits = |bytes: &[u8]| schema.check(bytes, usize::MAX).0.is_ok();
+    assert!(fits(b"\0\x0b\x10\x01\x0c") && !fits(b"\0\x0b\x18\x01\x0c"));
+}
+
+#[test]
 fn check_that_is_cut_short_has_spent_all_that_it_was_given() {
     let nulls = parse(SchemaType::Avro, r#"{"type":"array","items":"null"}"#);
     let outcome = |steps_max| {

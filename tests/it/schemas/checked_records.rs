@@ -211,6 +211,26 @@ fn broker_without_a_registry_has_producers_retry_until_one_runs_beside_it() {
     operator.sees_it_go("schemas_unavailable");
 }
 
+/// The log would take any sequence number from a producer that it does not know yet.
+#[test]
+fn batch_does_not_overtake_one_that_waits_for_the_registry() {
+    let node = Node::start(&[ALL_IN_FULL]);
+    let client = &mut client_with_topics(&node, &["t"]);
+    let value = string(1, b"a");
+    for (base_sequence, value) in [(0, Some(&value[..])), (1, None)] {
+        let mut builder = BatchBuilder::new(BatchOptions {
+            producer_id: 7,
+            producer_epoch: 0,
+            base_sequence,
+            ..BatchOptions::default()
+        });
+        builder.append(now_ms(), None, value, &[]);
+        let response = client.call(PRODUCE, &produce_request("t", 0, -1, builder.build().unwrap()));
+        let code = response.responses[0].partition_responses[0].error_code;
+        assert_eq!(code, ErrorCode::NotEnoughReplicas.code(), "{base_sequence}");
+    }
+}
+
 #[test]
 fn id_passes_by_an_alias_a_context_a_header_and_a_softly_deleted_version() {
     let (node, port) = node_with_registry(&[ALL_IN_FULL]);

@@ -65,6 +65,12 @@ impl CheckLists {
         BTreeMap::from_iter(lists.map(|(key, entries)| (key.to_owned(), entries.clone())))
     }
 
+    /// The entries of the lists that ask for a check.
+    pub fn checking_entries(&self) -> impl Iterator<Item = &String> {
+        let [modes @ .., _exempt, _record_names] = &self.entries;
+        modes.iter().flatten()
+    }
+
     /// Returns `None` if nothing of the topic is checked. A prefix passes over the topics that the cluster,
     /// a registry or Kafka Streams keeps for itself, because their records have formats of their own.
     pub fn for_topic(&self, topic: &str) -> Option<TopicChecks> {

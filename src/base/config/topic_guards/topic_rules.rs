@@ -101,7 +101,7 @@ impl TopicRules {
             return None;
         }
         let harm = match after {
-            Measure::Name => "its name does not match".to_owned(),
+            Measure::Name => "its name does not match that regular expression".to_owned(),
             Measure::Replicas(count) => format!("it would have {count} replica(s)"),
             Measure::Partitions(count) => format!("it would have {count} partitions"),
             Measure::RetentionMs(FOR_EVER) => "it would keep its records for ever".to_owned(),

@@ -147,8 +147,8 @@ impl Pacer {
         rate
     }
 
-    /// Returns true if one more rate has turned out to be too low. A move is left without any throttle if both
-    /// of its brokers have such a rate. So that of its target is given up only if it cannot end otherwise.
+    /// Returns true if one more rate has turned out to be too low. A move is left without any throttle if
+    /// both its brokers have such a rate. So that of its target is given up only if it cannot end otherwise.
     fn find_too_low(&mut self, seconds: f64) -> bool {
         let (earlier, mut has_found) = (std::mem::take(&mut self.too_low), false);
         for ((_, target), copy) in &self.copies {

@@ -119,6 +119,7 @@ pub(super) enum Kind {
     OneReplica,
     ProtectionNotEnforced,
     SchemaChecksNotEnforced,
+    SchemaCheckWithoutTopic,
     RulesNotEnforced,
     TopicBreaksRule,
     MinIsrAboveReplicas,

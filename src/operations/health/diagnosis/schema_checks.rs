@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
-use super::wording::{flag, name, named};
+use super::wording::{flag, listed, name, named};
 use kavka_concepts::activity::clients::{ApplicationId, UnfitRecords};
 use kavka_concepts::node_report::SchemaCheckReport;
 use kavka_shell::units::counted;
@@ -27,6 +27,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
             .into_iter()
             .chain(not_enforced(case, &brokers)),
     );
+    findings.extend(without_topic(&brokers));
     findings.extend(
         writers
             .iter()
@@ -44,7 +45,8 @@ fn of_writer(case: &Case<'_>, topic: &str, writer: &ApplicationId, unfit: &Unfit
         name(topic)
     );
     let effect = format!(
-        "The brokers have refused {} and stored {}, on which consumers may fail. One of the latest: {}",
+        "The brokers have refused {} and stored {}. Consumers may fail on each that is stored. One of the \
+         latest: {}",
         counted(unfit.refused as usize, "such record"),
         unfit.stored,
         unfit.reason
@@ -59,6 +61,24 @@ fn of_writer(case: &Case<'_>, topic: &str, writer: &ApplicationId, unfit: &Unfit
         ),
         _ => finding,
     }
+}
+
+fn without_topic(brokers: &BTreeMap<i32, Option<&SchemaCheckReport>>) -> Option<Finding> {
+    let entries = brokers
+        .values()
+        .flatten()
+        .map(|checks| &checks.unmatched)
+        .min_by_key(|it| it.len())?;
+    if entries.is_empty() {
+        return None;
+    }
+    let entries = listed(entries.iter().map(|entry| name(entry)));
+    let title = format!("No topic matches {entries} in the lists of kavka.schema.check.*.");
+    let effect = "If that is a mistake, the topics that were meant take any record.";
+    Some(Finding::new(Kind::SchemaCheckWithoutTopic, Level::Advice, title, effect).step(
+        "Correct or remove such an entry. It is a topic's name, or a prefix with * after it, and no regular \
+         expression.",
+    ))
 }
 
 fn unavailable(brokers: &BTreeMap<i32, Option<&SchemaCheckReport>>) -> Option<Finding> {

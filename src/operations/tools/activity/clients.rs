@@ -124,6 +124,10 @@ async fn list(call: &Call, filter: &ClientFilter) -> ToolResult {
     if applications.is_empty() {
         call.out.note("No such application was seen.");
     }
+    if applications.is_empty() && call.flags.has("unfit") {
+        call.out
+            .note("Only a topic in a list such as kavka.schema.check.values.count is checked at all.");
+    }
     call.out.note(&coverage.limits());
     finish(call, coverage)
 }

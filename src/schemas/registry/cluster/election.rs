@@ -6,7 +6,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::{CLIENT_ID, json};
+use crate::json;
+use kavka_concepts::node_report::REGISTRY_CLIENT_ID;
 
 /// The version of the group's JSON. Karapace, another registry, sends 2 and goes by other rules.
 const VERSION: i64 = 1;
@@ -104,7 +105,7 @@ pub(super) fn writer_in(assignment: &[u8], own_member_id: &str) -> Writer {
         (Some(NO_ERROR), Some(id), Some(identity)) => Writer::Other {
             url: identity.url(),
             // A member's id begins with its client id.
-            is_kavka: id.starts_with(CLIENT_ID),
+            is_kavka: id.starts_with(REGISTRY_CLIENT_ID),
         },
         (Some(NO_ERROR), None, _) => Writer::Nobody("no instance is eligible"),
         (Some(DUPLICATE_URLS), ..) => Writer::Nobody("two instances have the same URL"),

@@ -68,16 +68,17 @@ impl MessageWalk<'_> {
     }
 
     fn field(&mut self, field: &Field, payload: Payload<'_>, level: usize) -> Fallible {
-        if !field.takes(field.number, payload) {
-            return Err(DataError::new("has another type than in the schema"));
-        }
         match (field.ty, payload) {
-            (FieldType::Message(index), _) => self.message(self.layouts.get(index)?, payload.bytes(), level),
-            (FieldType::Group(index), _) => {
+            // Confluent's Java client registers a group as a plain message, but writes it as a group.
+            (FieldType::Group(index) | FieldType::Message(index), Payload::Group(bytes)) => {
                 // Each level of nesting has had to search for the end of its group.
-                self.work.spend(payload.bytes().len() / 8)?;
-                self.message(self.layouts.get(index)?, payload.bytes(), level)
+                self.work.spend(bytes.len() / 8)?;
+                self.message(self.layouts.get(index)?, bytes, level)
             }
+            _ if !field.takes(field.number, payload) => {
+                Err(DataError::new("has another type than in the schema"))
+            }
+            (FieldType::Message(index), _) => self.message(self.layouts.get(index)?, payload.bytes(), level),
             (FieldType::Text, _) => check_utf8(payload.bytes()),
             (FieldType::Bytes, _) => Ok(()),
             (ty, Payload::Bytes(mut packed)) => {

@@ -1,4 +1,4 @@
-//! Holds topics to the rules of `kavka_config::topic_guards::topic_rules`, and finds those that break one. Pure.
+//! Holds topics to the rules of `topic_guards::topic_rules`, and finds those that break one. Pure.
 //!
 //! A topic that inherits its retention is measured on the broker that would keep its records longest. The
 //! notes tell what the brokers' files say.

@@ -18,6 +18,7 @@ use kavka_concepts::node_report::{NodeReport, SchemaCheckReport, TROUBLES_OF_A_K
 use kavka_concepts::trouble_list::TroubleList;
 use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::support::is_security_class;
+use kavka_config::topic_guards::covers;
 use kavka_config::value::split_list;
 use kavka_controller::settings::protection::protected_topics;
 use kavka_controller::settings::topic_rules::RuleCheck;
@@ -96,8 +97,19 @@ fn schema_checks(context: &RequestContext, report: &NodeReport) -> SchemaCheckRe
         context.is_authorized_quietly(AclOperation::Describe, ResourceType::Topic, topic)
     });
     writers.truncate(TROUBLES_OF_A_KIND_MAX);
+    let (config, image) = (broker.current_config.load(), broker.metadata.image());
+    let is_unmatched = |entry: &&String| match entry.ends_with('*') {
+        true => !image.topics.iter().any(|topic| covers(entry, &topic.name)),
+        false => image.topics.by_name(entry).is_none(),
+    };
     SchemaCheckReport {
-        lists: broker.current_config.load().schema_checks.by_key(),
+        lists: config.schema_checks.by_key(),
+        unmatched: config
+            .schema_checks
+            .checking_entries()
+            .filter(is_unmatched)
+            .cloned()
+            .collect(),
         outage: broker.replica_manager.schema_link.outage(),
         writers,
     }

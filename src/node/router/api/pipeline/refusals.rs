@@ -6,6 +6,7 @@
 use crate::context::ListenerView;
 use crate::{RequestContext, ResponseFrame};
 use kavka_concepts::ids::uuid_text;
+use kavka_concepts::node_report::PROBE_ENDING;
 use kavka_concepts::refusals::{Example, Refusal, RefusalKind, Subject, bounded};
 use kavka_protocol::layout::{self, Failure, Named};
 use kavka_protocol::{ApiKey, ErrorCode};
@@ -64,7 +65,8 @@ impl ListenerView {
         } in failures
         {
             let subject = self.subject_of(error, named, &in_request);
-            if counted.contains(&(error, subject.clone())) {
+            let is_probe = matches!(&subject, Some(Subject::Topic(name)) if name.ends_with(PROBE_ENDING));
+            if is_probe || counted.contains(&(error, subject.clone())) {
                 continue;
             }
             counted.push((error, subject.clone()));

@@ -24,6 +24,7 @@ use tokio::time::{Instant, timeout_at};
 use super::fetch::is_isolation_level;
 use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_concepts::TopicPartition;
+use kavka_concepts::node_report::REGISTRY_CLIENT_ID;
 use kavka_log::FetchIsolation;
 use kavka_protocol::messages::TopicName;
 use kavka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
@@ -213,6 +214,15 @@ async fn list_offset(
     let current_leader_epoch =
         (partition.current_leader_epoch != -1).then_some(partition.current_leader_epoch);
     let only_from_leader = request.replica_id.0 != DEBUGGING_REPLICA_ID;
+    // The schema registry concludes from the end of its topic that an id does not exist, and a broker then
+    // refuses records for good. A leader that was replaced without knowing it would give an old end.
+    if partition.timestamp == LATEST
+        && context.client_id_or_empty() == REGISTRY_CLIENT_ID
+        && let Ok(hosted) = context.broker.replica_manager.get_partition(topic_partition)
+        && let Err(error) = Box::pin(hosted.confirm_leadership()).await
+    {
+        return without_offset(partition, replica_error(&error));
+    }
     let found = context.broker.replica_manager.find_offset(
         topic_partition,
         spec,

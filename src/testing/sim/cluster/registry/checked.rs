@@ -143,7 +143,6 @@ fn bad_record_is_noticed_if_no_list_is_set() {
 
 /// A client stays with a broker until a request fails, so it may bring a new id to one that is cut off.
 #[test]
-#[ignore = "a broker that is cut off still takes its own end of the schemas for the true one"]
 fn deposed_leader_of_the_schemas_refuses_no_new_id() {
     let simulation = Isolated::new(|_seed| {
         let is_one_node = false;
