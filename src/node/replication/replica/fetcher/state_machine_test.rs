@@ -185,7 +185,8 @@ fn throttled_responses_grow_until_the_rate_is_reached() {
         now_ms += 100;
         sizes_kib.push(next_fetch(&mut fetcher, now_ms).unwrap().max_bytes >> 10);
         let mut answer = response(&[(FIRST_THROTTLED, ErrorCode::None)]);
-        answer.responses[0].partitions[0].records = Some("records".into());
+        let data = &mut answer.responses[0].partitions[0];
+        (data.records, data.high_watermark) = (Some("records".into()), 1_000);
         fetcher.on_fetch_response(MonotonicMs::at(now_ms), &mut answer.into());
         let next = next_fetch_with_throttle(&mut fetcher, now_ms, is_exceeded);
         assert_eq!(next.is_none(), is_exceeded);

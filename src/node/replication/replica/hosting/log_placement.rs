@@ -315,6 +315,7 @@ mod log_placement_test {
         let reassigned = |replicas: &[i32], directories: &[Uuid]| {
             MetadataRecord::from(PartitionChangeRecord {
                 topic_id: id,
+                partition_id: 0,
                 replicas: Some(replicas.to_vec()),
                 directories: Some(directories.to_vec()),
                 ..Default::default()
