@@ -211,6 +211,32 @@ fn broker_without_a_registry_has_producers_retry_until_one_runs_beside_it() {
     operator.sees_it_go("schemas_unavailable");
 }
 
+fn idempotent(base_sequence: i32, value: Option<&[u8]>) -> Bytes {
+    let mut builder = BatchBuilder::new(BatchOptions {
+        producer_id: 7,
+        producer_epoch: 0,
+        base_sequence,
+        ..BatchOptions::default()
+    });
+    builder.append(now_ms(), None, value, &[]);
+    builder.build().unwrap()
+}
+
+#[test]
+fn retry_of_a_batch_that_was_stored_before_the_check_began_is_acknowledged() {
+    let node = Node::start(&[]);
+    let client = &mut client_with_topics(&node, &["t"]);
+    let stored = idempotent(0, Some(b"<html>"));
+    assert_eq!(passes(client, "t", stored.clone()), 0);
+    let alter = "configs --alter --broker-defaults --add-config kavka.schema.check.values.id=t";
+    tool::run(node.address(), alter);
+    wait_until("the check begins", || {
+        send(client, "t", plain(&[b"<html>".to_vec()])).error_code != 0
+    });
+    assert_eq!(passes(client, "t", stored), 0);
+    is_refused(client, "t", idempotent(1, Some(b"<html>")), 0, NO_SCHEMA);
+}
+
 /// The log would take any sequence number from a producer that it does not know yet.
 #[test]
 fn batch_does_not_overtake_one_that_waits_for_the_registry() {
@@ -218,14 +244,10 @@ fn batch_does_not_overtake_one_that_waits_for_the_registry() {
     let client = &mut client_with_topics(&node, &["t"]);
     let value = string(1, b"a");
     for (base_sequence, value) in [(0, Some(&value[..])), (1, None)] {
-        let mut builder = BatchBuilder::new(BatchOptions {
-            producer_id: 7,
-            producer_epoch: 0,
-            base_sequence,
-            ..BatchOptions::default()
-        });
-        builder.append(now_ms(), None, value, &[]);
-        let response = client.call(PRODUCE, &produce_request("t", 0, -1, builder.build().unwrap()));
+        let response = client.call(
+            PRODUCE,
+            &produce_request("t", 0, -1, idempotent(base_sequence, value)),
+        );
         let code = response.responses[0].partition_responses[0].error_code;
         assert_eq!(code, ErrorCode::NotEnoughReplicas.code(), "{base_sequence}");
     }

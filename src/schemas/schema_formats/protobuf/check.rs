@@ -4,6 +4,7 @@
 //! the schema, with its own wire type.
 
 use super::super::data::{DataError, Fallible, Work, check_utf8, cut_off, deeper};
+use super::super::simple_name;
 use super::Protobuf;
 use super::decode::{indexed_message, message_without_entries};
 use super::layout::{Field, FieldType, Layout, Layouts, Nest, Presence, next_field};
@@ -12,7 +13,11 @@ use super::wire::{self, Payload};
 impl Protobuf {
     pub(in super::super) fn check(&self, bytes: &[u8], work: &mut Work) -> Fallible {
         let layouts = self.layouts();
-        let mut walk = MessageWalk { layouts, work };
+        let mut walk = MessageWalk {
+            layouts,
+            work,
+            has_groups: self.file.label != "proto3",
+        };
         let named = indexed_message(layouts, bytes, <[Nest]>::get);
         let Err(error) = named.and_then(|(layout, body)| walk.message(layout, body, 0)) else {
             return Ok(());
@@ -21,6 +26,8 @@ impl Protobuf {
             return Err(error);
         }
         let named = message_without_entries(layouts, bytes, walk.work);
+        // That search fails in the same way whether it finds nothing or runs out of work.
+        walk.work.spend(1)?;
         let outcome = named.and_then(|(layout, body)| walk.message(layout, body, 0));
         outcome.map_err(|other| if other.is_out_of_work() { other } else { error })
     }
@@ -33,6 +40,7 @@ impl Protobuf {
 struct MessageWalk<'a> {
     layouts: &'a Layouts,
     work: &'a mut Work,
+    has_groups: bool,
 }
 
 impl MessageWalk<'_> {
@@ -69,8 +77,9 @@ impl MessageWalk<'_> {
 
     fn field(&mut self, field: &Field, payload: Payload<'_>, level: usize) -> Fallible {
         match (field.ty, payload) {
-            // Confluent's Java client registers a group as a plain message, but writes it as a group.
-            (FieldType::Group(index) | FieldType::Message(index), Payload::Group(bytes)) => {
+            (FieldType::Group(index) | FieldType::Message(index), Payload::Group(bytes))
+                if self.may_be_group(field, index) =>
+            {
                 // Each level of nesting has had to search for the end of its group.
                 self.work.spend(bytes.len() / 8)?;
                 self.message(self.layouts.get(index)?, bytes, level)
@@ -91,6 +100,14 @@ impl MessageWalk<'_> {
             }
             (ty, _) => self.scalar(ty, payload),
         }
+    }
+
+    /// Confluent's Java client registers a group as a plain message, but writes it as a group. Only the name
+    /// of the field, which is that of its type in lower case, still tells.
+    fn may_be_group(&self, field: &Field, index: usize) -> bool {
+        let is_named_so = |layout: &Layout| simple_name(&layout.name).eq_ignore_ascii_case(&field.name);
+        matches!(field.ty, FieldType::Group(_))
+            || (self.has_groups && self.layouts.get(index).is_ok_and(is_named_so))
     }
 
     fn scalar(&self, ty: FieldType, payload: Payload<'_>) -> Fallible {

@@ -104,7 +104,8 @@ pub(super) fn message_without_entries<'a, 'b>(
             .is_ok_and(|it| it.special == Special::MapEntry)
     };
     indexed_message(layouts, bytes, |among, index| {
-        work.spend(among.len() / 8).ok()?;
+        work.0 = work.0.saturating_sub(among.len() / 8);
+        work.spend(1).ok()?;
         among.iter().filter(|nest| !is_entry(nest)).nth(index)
     })
 }

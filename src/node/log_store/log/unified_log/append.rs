@@ -53,6 +53,7 @@ pub struct ValidatedAppend {
     pub origin: AppendOrigin,
     /// True with `acks=all`. The high watermark then passes the batch only once it is durable.
     pub must_be_durable: bool,
+    is_inspected: bool,
     outcome: Result<ValidatedRecords, ValidationError>,
 }
 
@@ -110,6 +111,7 @@ impl UnifiedLog {
     ) -> ValidatedAppend {
         let config = &self.settings.current.load().validator;
         ValidatedAppend {
+            is_inspected: inspector.is_some(),
             outcome: validator::validate(&records, 0, config, now_ms, origin, allowance, inspector),
             records,
             origin,
@@ -125,6 +127,7 @@ impl UnifiedLog {
             records,
             origin,
             must_be_durable,
+            is_inspected,
             mut outcome,
         }: ValidatedAppend,
         leader_epoch: i32,
@@ -141,6 +144,9 @@ impl UnifiedLog {
         let mut writer = self.lock_to_grow()?;
         if self.is_marked() {
             return self.turn_away(&writer, &records, origin);
+        }
+        if is_inspected && let Some(info) = self.stored_despite(&outcome, &writer, &records, leader_epoch) {
+            return Ok(info);
         }
         self.log_dir().check_space(&*self.files.context.clock)?;
         let (first_offset, mut validated) = (self.log_end_offset(), outcome?);
@@ -167,6 +173,34 @@ impl UnifiedLog {
         let rules = (origin, check, must_be_durable || header.has_producer_id());
         self.append(&mut writer, &batches, &parts, rules, now_ms, &mut info)?;
         Ok(info)
+    }
+
+    /// An inspector may refuse the retry of a batch that was stored before its check began. A producer that
+    /// believed that could give the sequence numbers to its next batch, which would pass for a duplicate.
+    fn stored_despite(
+        &self,
+        outcome: &Result<ValidatedRecords, ValidationError>,
+        writer: &WriterState,
+        records: &[u8],
+        leader_epoch: i32,
+    ) -> Option<LogAppendInfo> {
+        use ValidationError::{InvalidRecord, RegistryUnavailable, SchemaAwaited};
+        let Err(InvalidRecord { .. } | RegistryUnavailable(_) | SchemaAwaited) = outcome else {
+            return None;
+        };
+        let batch = BatchHeader::parse(records).ok()?;
+        let original = writer
+            .producer_state
+            .entry(batch.producer_id)?
+            .find_duplicate(&batch)?;
+        Some(LogAppendInfo {
+            first_offset: original.first_offset(),
+            last_offset: original.last_offset,
+            last_leader_epoch: leader_epoch,
+            log_append_time: original.timestamp,
+            duplicate: true,
+            ..self.nothing_appended()
+        })
     }
 
     /// Appends the leader's batches unchanged. It stops at a batch whose epoch is above `leader_epoch`,
