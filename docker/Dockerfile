@@ -9,8 +9,7 @@
 # short later stages need an emulator.
 # With --build-context binary=DIR, the images get DIR/kavka and nothing is compiled.
 
-# The published figures were measured with this compiler.
-ARG RUST_IMAGE=rust:1.95.0-slim-bookworm
+ARG RUST_IMAGE=rust:1.100.1-slim-bookworm
 # The layers take their files from this image. It can be any Debian 12 with binutils, ca-certificates and libgssapi-krb5-2.
 ARG LAYER_IMAGE=$RUST_IMAGE
 

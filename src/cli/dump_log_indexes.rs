@@ -33,9 +33,14 @@ fn base_offset_of(path: &Path) -> Result<i64, CliError> {
         .ok_or_else(|| CliError::new(format!("{}: the file name contains no offset", path.display())))
 }
 
+fn whole_entries<const SIZE: usize>(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let (entries, _) = bytes.as_chunks::<SIZE>();
+    entries.iter().map(|entry| &entry[..])
+}
+
 /// The offset and position of every entry, including preallocated ones that are all zeros.
 fn offset_entries(bytes: &[u8], base_offset: i64) -> impl Iterator<Item = (i64, u64)> + '_ {
-    bytes.chunks_exact(OFFSET_ENTRY_SIZE).map(move |mut entry| {
+    whole_entries::<OFFSET_ENTRY_SIZE>(bytes).map(move |mut entry| {
         let (relative_offset, position) = (entry.get_i32(), entry.get_i32());
         (base_offset + i64::from(relative_offset), position as u64)
     })
@@ -123,7 +128,7 @@ pub(super) fn dump_time_index(
     let mut log = open_log(path)?;
     let offset_index = read(&path.with_extension("index"))?;
     let bytes = read(path)?;
-    let mut entries = bytes.chunks_exact(TIME_ENTRY_SIZE).map(|mut entry| {
+    let mut entries = whole_entries::<TIME_ENTRY_SIZE>(&bytes).map(|mut entry| {
         let (timestamp, relative_offset) = (entry.get_i64(), entry.get_i32());
         (timestamp, base_offset + i64::from(relative_offset))
     });
@@ -207,7 +212,7 @@ fn check_time_entry(
 }
 
 pub(super) fn dump_transaction_index(bytes: &[u8], out: &mut dyn Write) -> Result<(), CliError> {
-    for mut entry in bytes.chunks_exact(TRANSACTION_ENTRY_SIZE) {
+    for mut entry in whole_entries::<TRANSACTION_ENTRY_SIZE>(bytes) {
         write!(out, "version: {}", entry.get_i16())?;
         for name in ["producerId", "firstOffset", "lastOffset", "lastStableOffset"] {
             write!(out, " {name}: {}", entry.get_i64())?;
@@ -235,7 +240,7 @@ pub(super) fn dump_producer_snapshot(bytes: &[u8], out: &mut dyn Write) -> Resul
         ));
         return Ok(());
     }
-    for mut entry in bytes[PRODUCER_SNAPSHOT_HEADER_SIZE..].chunks_exact(PRODUCER_ENTRY_SIZE) {
+    for mut entry in whole_entries::<PRODUCER_ENTRY_SIZE>(&bytes[PRODUCER_SNAPSHOT_HEADER_SIZE..]) {
         let (producer_id, producer_epoch) = (entry.get_i64(), entry.get_i16());
         let (last_sequence, last_offset) = (entry.get_i32(), entry.get_i64());
         let (offset_delta, timestamp) = (entry.get_i32(), entry.get_i64());

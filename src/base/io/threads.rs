@@ -98,9 +98,8 @@ pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<Thr
 /// True on the thread of a simulated cluster. Without the feature `testing`, it is always false.
 pub fn is_simulated() -> bool {
     #[cfg(any(test, feature = "testing"))]
-    if SimThreads::current().is_some() {
-        return true;
-    }
+    return SimThreads::current().is_some();
+    #[cfg(not(any(test, feature = "testing")))]
     false
 }
 

@@ -10,7 +10,7 @@ use axum::body::HttpBody;
 use axum::extract::Request;
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -72,7 +72,7 @@ fn fetch_site(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// Leads from a topic or a group that was not found to the changes, which tell who has deleted it.
-fn link_to_changes(section: Section, missing: &Link) -> Option<Markup> {
+fn link_to_changes(section: Section, missing: &Link) -> Option<Html> {
     let (kind, keys): (_, &[_]) = match section {
         Section::Topics => ("topic", &["name", "topic"]),
         Section::Groups => ("group", &["id", "group"]),

@@ -5,7 +5,7 @@
 
 use std::fmt::{self, Display};
 
-use maud::Render;
+use maud::{Output, ToHtml};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Link {
@@ -93,9 +93,9 @@ impl Display for Link {
     }
 }
 
-impl Render for Link {
-    fn render_to(&self, buffer: &mut String) {
-        self.to_string().render_to(buffer);
+impl ToHtml for Link {
+    fn append_html_to(&self, output: &mut Output) {
+        output.push(maud::display(self));
     }
 }
 

@@ -1,7 +1,7 @@
 //! What a route returns. Pure.
 
 use axum::http::StatusCode;
-use maud::Markup;
+use maud::Html;
 
 use super::link::Link;
 use super::view::Page;
@@ -15,7 +15,7 @@ pub(super) type ConsoleResult<T = Reply> = Result<T, Problem>;
 pub(super) enum Reply {
     Page(Page),
     /// A piece of a page that the script has asked for.
-    Fragment(Markup),
+    Fragment(Html),
     /// A change was made. The browser goes to the link, where it is told this sentence.
     Done(Link, String),
     /// Like `Done`, with a warning: nothing had to change, or the change may not do what its user expects.

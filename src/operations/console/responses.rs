@@ -3,7 +3,7 @@
 use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use maud::Markup;
+use maud::Html;
 
 /// The security headers of every response.
 const GUARDS: [(&str, &str); 6] = [
@@ -55,7 +55,7 @@ pub(super) fn asset(name: &str) -> Option<Response> {
     Some(([(header::CONTENT_TYPE, kind)], text).into_response())
 }
 
-pub(super) fn html(status: StatusCode, markup: Markup) -> Response {
+pub(super) fn html(status: StatusCode, markup: Html) -> Response {
     (
         status,
         [(header::CONTENT_TYPE, "text/html; charset=utf-8")],

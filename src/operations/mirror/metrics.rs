@@ -1,13 +1,11 @@
 //! Makes the copier's page for Prometheus.
 
-use std::convert::Infallible;
-
 use crate::Mirror;
 use kavka_cluster_client::mirror_state::{Phase, Report, TopicEntry};
 use kavka_copying::CopyResult;
 use kavka_copying::metrics::{push, serve_page};
 
-pub(crate) async fn serve(mirror: &Mirror) -> CopyResult<Infallible> {
+pub(crate) async fn serve(mirror: &Mirror) -> CopyResult<!> {
     let (address, started_ms) = (mirror.settings.metrics_listener.as_deref(), mirror.clock.now_ms());
     Err(serve_page("metrics.listener", address, &|| page(mirror, started_ms)).await)
 }

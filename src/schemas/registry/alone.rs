@@ -159,7 +159,7 @@ impl LoneRegistry {
         // Scripts and test containers wait for this line of Confluent's registry.
         info!("Server started, listening for requests...");
         tokio::select! {
-            never = registry.run() => match never {},
+            never = registry.run() => never,
             () = signals.received() => drop(servers),
         }
         // Leaving the instances' group spares the others the wait for this one's session timeout.

@@ -119,7 +119,7 @@ impl NodeRegistry {
         node: Arc<dyn NodeView>,
         connector: Connector,
         connections_max: usize,
-    ) -> io::Result<std::convert::Infallible> {
+    ) -> io::Result<!> {
         let address_of = |name: &str| {
             let endpoint = node
                 .advertised()
@@ -157,7 +157,7 @@ impl NodeRegistry {
             runtime: Handle::current(),
             node: node.clone(),
         }));
-        Ok(registry.run().await)
+        registry.run().await
     }
 }
 

@@ -1,7 +1,6 @@
 //! One instance of the registry, without its port. It answers a request from its own state, or forwards it to
 //! the elected writer, or writes it.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -134,7 +133,7 @@ impl Registry {
     }
 
     /// Follows the topic and takes part in the election, for as long as it is polled.
-    pub async fn run(&self) -> Infallible {
+    pub async fn run(&self) -> ! {
         // An instance that cannot read the topic must not be elected. `loaded` waits for the first
         // state and fails after a timeout, so the loop does not spin.
         let take_part = async {
@@ -150,7 +149,7 @@ impl Registry {
     }
 
     /// Like [`Self::run`], for an instance that only reads.
-    pub(crate) async fn follow(&self) -> Infallible {
+    pub(crate) async fn follow(&self) -> ! {
         self.store.follow().await
     }
 
@@ -164,7 +163,7 @@ impl Registry {
 
     /// Writes a marker every `REFRESH_INTERVAL` while this instance is the writer. After a failure, or if
     /// this instance is not the writer, the loop looks again after the shorter `write_timeout`.
-    async fn keep_sequence_alive(&self) -> Infallible {
+    async fn keep_sequence_alive(&self) -> ! {
         loop {
             let term = self.member.term().await;
             let refresh = async {

@@ -10,7 +10,6 @@
 
 mod known_ids;
 
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -120,19 +119,13 @@ impl SchemaLink {
     }
 
     /// Answers the broker's questions for as long as it is polled.
-    pub async fn serve(
-        &self,
-        look_up: impl AsyncFn(&CheckedSubject, SchemaId) -> LookUpResult,
-    ) -> Infallible {
+    pub async fn serve(&self, look_up: impl AsyncFn(&CheckedSubject, SchemaId) -> LookUpResult) -> ! {
         let workers = (0..LOOK_UPS_MAX).map(|_| Box::pin(self.keep_looking_up(&look_up)));
         let (never, ..) = select_all(workers).await;
         never
     }
 
-    async fn keep_looking_up(
-        &self,
-        look_up: &impl AsyncFn(&CheckedSubject, SchemaId) -> LookUpResult,
-    ) -> Infallible {
+    async fn keep_looking_up(&self, look_up: &impl AsyncFn(&CheckedSubject, SchemaId) -> LookUpResult) -> ! {
         loop {
             let Some((subject, asked)) = self.with_known(KnownIds::begin_turn) else {
                 self.asked.notified().await;

@@ -49,7 +49,7 @@ fn run(test: impl AsyncFnOnce(&SchemaLink, &Registry)) {
             });
             tokio::select! {
                 () = test(&link, &registry) => {}
-                never = serving => match never {},
+                never = serving => never,
             }
         });
 }

@@ -271,7 +271,7 @@ impl Run {
             client: Client::new(&properties, [0, i16::MAX - 1][random.usize(..2)]),
             broker: Broker {
                 batch_size_max: random.usize(110..200),
-                poison: Some(random.u32(..100)).filter(|_| !is_patient),
+                poison: (!is_patient).then_some(random.u32(..100)),
                 ..Broker::default()
             },
             random,

@@ -203,7 +203,7 @@ impl AclIndex {
         let key = principal
             .principal_type
             .bytes()
-            .chain([b':'])
+            .chain(*b":")
             .chain(principal.name.bytes());
         let own = self.by_principal.get(key);
         own.into_iter()

@@ -217,7 +217,7 @@ fn many_filters_find_what_each_finds_alone_and_try_no_other_acl() {
                 resource_type: pick(random, &[1, example.resource_type]),
                 resource_name: pick(random, &[None, Some(&*example.resource_name)]),
                 pattern_type: random.i8(1..=4),
-                principal: Some(&*example.principal).filter(|_| round % 4 == 0 || random.bool()),
+                principal: (round % 4 == 0 || random.bool()).then_some(&*example.principal),
                 host: pick(random, &[None, Some(&*example.host)]),
                 operation: pick(random, &[1, 1, example.operation]),
                 permission_type: pick(random, &[1, example.permission_type]),

@@ -124,7 +124,7 @@ fn random_request(fixture: &mut Fixture, random: &mut Rng) -> Option<Vec<Version
             written(fixture.run(|state, _, context| state.delete_topics(context, &request)))
         }
         23..27 => {
-            let mut request = reassignment(name, 0, Some(&brokers[..]).filter(|_| random.u8(..4) > 0));
+            let mut request = reassignment(name, 0, (random.u8(..4) > 0).then_some(&brokers[..]));
             if random.u8(..4) == 0 {
                 request.topics.extend(reassignment(name, 0, Some(&[id])).topics);
             }

@@ -163,7 +163,7 @@ async fn send_parts(socket: CountingSocket<'_>, parts: &[ResponsePart]) -> io::R
             send_slice(socket, slice, !rest.is_empty()).await?;
             continue;
         }
-        let pieces: SmallVec<[&[u8]; 4]> = rest.iter().map_while(bytes_of).take(PIECES_MAX).collect();
+        let pieces: SmallVec<&[u8], 4> = rest.iter().map_while(bytes_of).take(PIECES_MAX).collect();
         rest = &rest[pieces.len()..];
         match pieces[..] {
             [bytes] => send_all(socket, bytes, !rest.is_empty()).await?,
@@ -200,7 +200,7 @@ fn bytes_of(part: &ResponsePart) -> Option<&[u8]> {
 }
 
 async fn send_pieces(socket: CountingSocket<'_>, pieces: &[&[u8]], has_more: bool) -> io::Result<()> {
-    let mut slices: SmallVec<[IoSlice<'_>; 4]> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
+    let mut slices: SmallVec<IoSlice<'_>, 4> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
     let mut left = &mut slices[..];
     // This skips empty pieces at the front.
     IoSlice::advance_slices(&mut left, 0);

@@ -132,7 +132,7 @@ impl Sink for Recorder<'_> {
     type Target = u64;
     type Log = ();
     /// The ledger takes batches at once, and the writer uploads them.
-    type Load = std::convert::Infallible;
+    type Load = !;
 
     fn trust(&self) -> &Trust<'_> {
         &self.trust

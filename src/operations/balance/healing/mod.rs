@@ -24,7 +24,6 @@ mod telling;
 mod watch;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -84,7 +83,7 @@ pub async fn run(
     connector: Connector,
     clock: Arc<dyn Clock>,
     audit: Box<dyn Fn(Change)>,
-) -> Infallible {
+) -> ! {
     let connector = connector.with_client_id(HEALER_CLIENT_ID);
     let mut orders = link.orders.subscribe();
     loop {

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use axum::http::{HeaderMap, header};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::sessions::LIFETIME_MS;
 use super::sign_on::{BEGIN_PAGE, IdentityProvider};
@@ -159,7 +159,7 @@ pub(crate) struct LoginPage<'a> {
 }
 
 impl LoginPage<'_> {
-    pub(crate) fn of(&self, entrance: &Entrance, site: &Site) -> Markup {
+    pub(crate) fn of(&self, entrance: &Entrance, site: &Site) -> Html {
         html! {
             @if let Some(failure) = self.failure { (widgets::notice(Tone::Bad, html! { (failure.message) })) }
             @if self.comes_from_elsewhere {
@@ -191,7 +191,7 @@ impl LoginPage<'_> {
             .with_all(self.wanted.query().to_vec())
     }
 
-    fn form(&self, mechanisms: &[&str]) -> Markup {
+    fn form(&self, mechanisms: &[&str]) -> Html {
         let action = self.by_way_of("login");
         let options = Vec::from_iter(mechanisms.iter().map(|name| (*name, *name)));
         html! {

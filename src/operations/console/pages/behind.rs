@@ -1,12 +1,12 @@
 //! Shows a group's state together with the verdict of `kavka_health` on its progress.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::view::{Tone, text, widgets};
 use kavka_health::groups::Progress;
 
 /// Kafka's "Stable" says only that the members have their partitions, so alone it is no reason for green.
-pub(super) fn state_badge(state: &str, progress: Progress) -> Markup {
+pub(super) fn state_badge(state: &str, progress: Progress) -> Html {
     let (label, reason) = match (state, progress) {
         ("Stable", Progress::Behind) => (
             "Stable, but behind",

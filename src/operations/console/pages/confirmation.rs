@@ -8,7 +8,7 @@ use std::fmt::Display;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::str::FromStr;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::refusal::{self, Need};
 use crate::fields::Fields;
@@ -30,7 +30,7 @@ pub(super) fn fingerprint(state: impl Hash) -> u64 {
 }
 
 /// The hidden field for [`require_unchanged`].
-pub(super) fn seen(fingerprint: u64) -> Markup {
+pub(super) fn seen(fingerprint: u64) -> Html {
     html! { input type="hidden" name=(SEEN) value=(fingerprint); }
 }
 
@@ -44,7 +44,7 @@ pub(super) fn require_unchanged(form: &Fields, fingerprint: u64) -> ConsoleResul
 }
 
 /// The hidden field for one of [`entries`].
-pub(super) fn entry(partition: &TopicPartition, value: impl Display) -> Markup {
+pub(super) fn entry(partition: &TopicPartition, value: impl Display) -> Html {
     html! { input type="hidden" name=(ENTRY) value=(format!("{partition}:{value}")); }
 }
 

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::view::{Tone, text, widgets};
 use kavka_cluster_client::admin::lag::{GroupLag, Position};
@@ -17,7 +17,7 @@ pub(super) fn records(group: &GroupLag) -> Option<i64> {
 }
 
 /// A sum that lacks partitions is marked as a lower bound.
-pub(super) fn shown(group: &GroupLag) -> Markup {
+pub(super) fn shown(group: &GroupLag) -> Html {
     html! {
         @match records(group) {
             None => (text::unknown()),
@@ -51,7 +51,7 @@ impl Outside {
     }
 
     /// A warning to put in front of a lag or an offset. It is empty if all offsets lie within their logs.
-    pub(super) fn badge(&self) -> Markup {
+    pub(super) fn badge(&self) -> Html {
         let label = match (self.before_start, self.beyond_end) {
             (0, 0) => return html! {},
             (_, 0) => "before the log's start".to_owned(),

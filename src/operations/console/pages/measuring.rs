@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::time::{Instant, timeout_at};
 
 use crate::view::table::{Key, Table};
@@ -23,7 +23,7 @@ pub(super) struct MeasuredTable<T, M, Measure, Keys, RenderRow, const N: usize>
 where
     Measure: AsyncFn(&[T]) -> Vec<M>,
     Keys: Fn(&T, Option<&M>) -> [Key; N],
-    RenderRow: Fn(&T, &M) -> Markup,
+    RenderRow: Fn(&T, &M) -> Html,
 {
     pub(super) table: Table<N>,
     pub(super) rows: Vec<T>,
@@ -40,10 +40,10 @@ impl<T, M, Measure, Keys, RenderRow, const N: usize> MeasuredTable<T, M, Measure
 where
     Measure: AsyncFn(&[T]) -> Vec<M>,
     Keys: Fn(&T, Option<&M>) -> [Key; N],
-    RenderRow: Fn(&T, &M) -> Markup,
+    RenderRow: Fn(&T, &M) -> Html,
 {
     /// Sorts all rows, and shows those of the present page.
-    pub(super) async fn paged(self) -> Markup {
+    pub(super) async fn paged(self) -> Html {
         let Self {
             table,
             mut rows,

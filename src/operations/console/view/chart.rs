@@ -1,6 +1,6 @@
 //! Graphs over time, as SVG that stretches with its card. The labels are HTML, so they do not stretch. Pure.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::text;
 use crate::history::Point;
@@ -65,7 +65,7 @@ impl ChartScale {
 
 impl Chart<'_> {
     /// The graph as a card. Several stand side by side in a `.grid`.
-    pub(crate) fn card(&self, now_ms: i64) -> Markup {
+    pub(crate) fn card(&self, now_ms: i64) -> Html {
         let legend = html! {
             @for ((name, points), colour) in self.lines.iter().zip(COLOURS) {
                 // A value from before a gap would pass for the present one.
@@ -86,7 +86,7 @@ impl Chart<'_> {
         super::widgets::card_with(self.title, legend, content)
     }
 
-    fn graph(&self, now_ms: i64) -> Markup {
+    fn graph(&self, now_ms: i64) -> Html {
         let points = || self.lines.iter().flat_map(|(_, points)| points);
         let first_ms = points().map(|(time_ms, _)| *time_ms).min().unwrap_or(now_ms);
         let span_ms = now_ms.saturating_sub(first_ms).max(SPAN_MIN_MS);
@@ -116,7 +116,7 @@ impl Chart<'_> {
     }
 
     /// Each interval of the first line gets a rectangle, whose title shows the values at its end.
-    fn tooltips(&self, scale: &ChartScale) -> Markup {
+    fn tooltips(&self, scale: &ChartScale) -> Html {
         let Some((_, points)) = self.lines.first() else {
             return html! {};
         };

@@ -1,18 +1,18 @@
 //! Fields, forms that change something, and the question before a deletion.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::dispatch::FORM_TOKEN;
 use crate::link::Link;
 use crate::visit::Visit;
 
 /// A labelled input, with a hint below it. Fields in a `.row` stand side by side.
-pub(crate) fn field(label: &str, hint: Option<&str>, input: Markup) -> Markup {
+pub(crate) fn field(label: &str, hint: Option<&str>, input: Html) -> Html {
     html! { label.field { span { (label) } (input) @if let Some(hint) = hint { small { (hint) } } } }
 }
 
 /// The options are pairs of a value and its label.
-pub(crate) fn select(name: &str, options: &[(&str, &str)], chosen: Option<&str>) -> Markup {
+pub(crate) fn select(name: &str, options: &[(&str, &str)], chosen: Option<&str>) -> Html {
     html! {
         select name=(name) {
             @for (value, label) in options { option value=(value) selected[chosen == Some(value)] { (label) } }
@@ -21,7 +21,7 @@ pub(crate) fn select(name: &str, options: &[(&str, &str)], chosen: Option<&str>)
 }
 
 /// A form for a route that changes something. The subject of the change belongs in `action`.
-pub(crate) fn post(visit: &Visit, action: &Link, content: Markup) -> Markup {
+pub(crate) fn post(visit: &Visit, action: &Link, content: Html) -> Html {
     html! {
         form.stack method="post" action=(action) {
             input type="hidden" name=(FORM_TOKEN) value=(visit.session.form_token);
@@ -31,11 +31,11 @@ pub(crate) fn post(visit: &Visit, action: &Link, content: Markup) -> Markup {
 }
 
 /// The end of a form: its button, and the way back.
-pub(crate) fn submit(label: &str, back: &Link) -> Markup {
+pub(crate) fn submit(label: &str, back: &Link) -> Html {
     html! { .buttons { button.primary { (label) } a.button href=(back) { "Cancel" } } }
 }
 
 /// The end of a form that deletes or resets, below what shows its effect.
-pub(crate) fn confirm(label: &str, back: &Link) -> Markup {
+pub(crate) fn confirm(label: &str, back: &Link) -> Html {
     html! { .buttons { button.danger { (label) } a.button href=(back) { "Cancel" } } }
 }

@@ -1,7 +1,7 @@
 //! A page, and the frame around it. Pure.
 
 use axum::http::StatusCode;
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::{Tone, text, widgets};
 use crate::dispatch::FORM_TOKEN;
@@ -44,15 +44,15 @@ pub(crate) struct Page {
     title: String,
     /// The pages above this one, from the top.
     trail: Vec<(Link, String)>,
-    subtitle: Option<Markup>,
-    actions: Option<Markup>,
-    body: Markup,
+    subtitle: Option<Html>,
+    actions: Option<Html>,
+    body: Html,
     refresh_seconds: Option<u32>,
     problem: Option<Problem>,
 }
 
 impl Page {
-    pub(crate) fn new(title: impl Into<String>, body: Markup) -> Self {
+    pub(crate) fn new(title: impl Into<String>, body: Html) -> Self {
         Self {
             title: title.into(),
             body,
@@ -65,7 +65,7 @@ impl Page {
         self
     }
 
-    pub(crate) fn with_subtitle(self, subtitle: Markup) -> Self {
+    pub(crate) fn with_subtitle(self, subtitle: Html) -> Self {
         Self {
             subtitle: Some(subtitle),
             ..self
@@ -73,7 +73,7 @@ impl Page {
     }
 
     /// Links that look like buttons, beside the title.
-    pub(crate) fn with_actions(self, actions: Markup) -> Self {
+    pub(crate) fn with_actions(self, actions: Html) -> Self {
         Self {
             actions: Some(actions),
             ..self
@@ -153,7 +153,7 @@ pub(crate) struct Frame<'a> {
     pub(crate) notice: Option<Notice>,
 }
 
-pub(crate) fn page(frame: &Frame<'_>, page: Page) -> Markup {
+pub(crate) fn page(frame: &Frame<'_>, page: Page) -> Html {
     let body = html! {
         a.skip href="#content" { "Skip to the content" }
         (bar(frame))
@@ -183,7 +183,7 @@ pub(crate) fn page(frame: &Frame<'_>, page: Page) -> Markup {
 }
 
 /// The script moves the notice to the field that it is about.
-fn problem_notice(problem: &Problem) -> Markup {
+fn problem_notice(problem: &Problem) -> Html {
     let tone = match problem.kind {
         ProblemKind::Unconfirmed => Tone::Warn,
         _ => Tone::Bad,
@@ -191,12 +191,12 @@ fn problem_notice(problem: &Problem) -> Markup {
     html! { #problem data-field=[&problem.field] { (widgets::notice(tone, text::name(&problem.message))) } }
 }
 
-pub(crate) fn login_page(content: Markup) -> Markup {
+pub(crate) fn login_page(content: Html) -> Html {
     porch("Log in", content, false)
 }
 
 /// Leads on to `wanted` at once, also without the script.
-pub(crate) fn onward_page(wanted: &Link) -> Markup {
+pub(crate) fn onward_page(wanted: &Link) -> Html {
     let content = html! {
         meta http-equiv="refresh" content={ "0; url=" (wanted) };
         p { a href=(wanted) { "Continue to the page" } "." }
@@ -204,7 +204,7 @@ pub(crate) fn onward_page(wanted: &Link) -> Markup {
     porch("You are logged in", content, false)
 }
 
-pub(crate) fn starting_page() -> Markup {
+pub(crate) fn starting_page() -> Html {
     let text = html! { p { "The node is starting. This page loads once the node serves its clients." } };
     porch("One moment", text, true)
 }
@@ -212,7 +212,7 @@ pub(crate) fn starting_page() -> Markup {
 /// A page without navigation. If it `waits`, the script asks for it again each second. The page then also has
 /// `data-failed`, which makes the script reload the whole page once it gets an answer that is no server
 /// error, instead of replacing the live parts.
-fn porch(title: &str, content: Markup, waits: bool) -> Markup {
+fn porch(title: &str, content: Html, waits: bool) -> Html {
     let body = html! {
         main.porch data-refresh=[waits.then_some(1)] data-failed[waits] {
             p.brand { (brand()) }
@@ -222,7 +222,7 @@ fn porch(title: &str, content: Markup, waits: bool) -> Markup {
     document(title, body)
 }
 
-fn bar(frame: &Frame<'_>) -> Markup {
+fn bar(frame: &Frame<'_>) -> Html {
     let sections = NAVIGATION
         .into_iter()
         .filter(|(section, ..)| *section != Section::Schemas || frame.has_schemas);
@@ -254,11 +254,11 @@ fn bar(frame: &Frame<'_>) -> Markup {
     }
 }
 
-fn brand() -> Markup {
+fn brand() -> Html {
     html! { img src="./icon.svg" alt="" width="24" height="24"; "kavka" }
 }
 
-fn document(title: &str, body: Markup) -> Markup {
+fn document(title: &str, body: Html) -> Html {
     html! {
         (DOCTYPE)
         html lang="en" {

@@ -1,6 +1,6 @@
 //! The search field and the pages of a long list. Their state is in the address. Pure.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::text;
 use crate::fields::Fields;
@@ -57,7 +57,7 @@ impl Listing {
 
     /// `more` holds further fields of the form, and `names` are their names. The parameters of the address
     /// are kept as hidden fields, except the page and those that the form sets itself.
-    pub(crate) fn search_form(&self, label: &str, names: &[&str], more: Markup) -> Markup {
+    pub(crate) fn search_form(&self, label: &str, names: &[&str], more: Html) -> Html {
         let is_replaced = |key: &str| key == SEARCH || key == PAGE || names.contains(&key);
         html! {
             form.toolbar role="search" action=(Link::to(self.here.path())) {
@@ -73,7 +73,7 @@ impl Listing {
     }
 
     /// It is empty if all `count` rows fit on one page.
-    pub(crate) fn pager(&self, count: usize) -> Markup {
+    pub(crate) fn pager(&self, count: usize) -> Html {
         let page = self.page_of(count);
         let (first_row, last_row) = ((page - 1) * ROWS + 1, count.min(page * ROWS));
         let to = |page: usize| self.here.clone().with(PAGE, page);

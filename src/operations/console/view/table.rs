@@ -5,7 +5,7 @@
 
 use std::cmp::Ordering;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::lists::Listing;
 use super::widgets;
@@ -248,8 +248,8 @@ impl<const N: usize> Table<N> {
         &self,
         mut rows: Vec<T>,
         keys: impl Fn(&T) -> [Key; N],
-        row: impl Fn(&T) -> Markup,
-    ) -> Markup {
+        row: impl Fn(&T) -> Html,
+    ) -> Html {
         self.sort(&mut rows, keys);
         html! {
             (self.around(html! { @for each in self.listing.shown(&rows) { (row(each)) } }))
@@ -262,14 +262,14 @@ impl<const N: usize> Table<N> {
         &self,
         mut rows: Vec<T>,
         keys: impl Fn(&T) -> [Key; N],
-        row: impl Fn(&T) -> Markup,
-    ) -> Markup {
+        row: impl Fn(&T) -> Html,
+    ) -> Html {
         self.sort(&mut rows, keys);
         self.around(html! { @for each in &rows { (row(each)) } })
     }
 
     /// The table around rows that are sorted already.
-    pub(crate) fn around(&self, rows: Markup) -> Markup {
+    pub(crate) fn around(&self, rows: Html) -> Html {
         let order = self.chosen_order().or(self.given_order);
         let head = html! {
             @for (index, column) in self.columns.iter().enumerate() {
@@ -283,7 +283,7 @@ impl<const N: usize> Table<N> {
     ///
     /// The link's fragment leads back to the link, so the reader keeps their place on a long page, and the
     /// keyboard its focus.
-    fn head(&self, column: &TableColumn, order: Option<Order>) -> Markup {
+    fn head(&self, column: &TableColumn, order: Option<Order>) -> Html {
         let (name, is_of_numbers) = (column.name_in_url(), column.is_of_numbers);
         let descends_next = match order {
             Some(order) => !order.is_descending,

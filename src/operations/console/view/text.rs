@@ -2,18 +2,18 @@
 
 use std::fmt::Display;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use kavka_io::escapes::with_escapes;
 pub(crate) use kavka_shell::units::bytes;
 
 /// Stands for a value that is not known.
-pub(crate) fn unknown() -> Markup {
+pub(crate) fn unknown() -> Html {
     html! { span.muted { "–" } }
 }
 
-pub(crate) fn or_unknown(value: Option<impl maud::Render>) -> Markup {
-    value.map_or_else(unknown, |value| value.render())
+pub(crate) fn or_unknown(value: Option<impl maud::ToHtml>) -> Html {
+    value.map_or_else(unknown, |value| value.to_html())
 }
 
 /// A whole number with all its digits, in groups of three.
@@ -87,7 +87,7 @@ pub(crate) fn time(timestamp_ms: i64) -> String {
 }
 
 /// How long ago a time was. The time itself shows when the pointer rests on it.
-pub(crate) fn ago(at_ms: i64, now_ms: i64) -> Markup {
+pub(crate) fn ago(at_ms: i64, now_ms: i64) -> Html {
     let age_ms = now_ms.saturating_sub(at_ms);
     html! {
         span title={ (time(at_ms)) " UTC" } {
@@ -102,7 +102,7 @@ pub(crate) fn printable(name: &str) -> String {
 }
 
 /// Text that somebody else has chosen, such as the id of a group or of a client.
-pub(crate) fn name(name: &str) -> Markup {
+pub(crate) fn name(name: &str) -> Html {
     html! { @if name.is_empty() { em.muted { "empty" } } @else { bdi { (printable(name)) } } }
 }
 

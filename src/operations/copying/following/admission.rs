@@ -1,6 +1,5 @@
 //! Lets the waiting partitions of a track be fetched, once their copies are found to be prefixes.
 
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -27,7 +26,7 @@ const CALM_SECONDS: u32 = 5;
 type Matched<S> = ((Rc<Member<S>>, i64), Copied);
 
 impl<S: Sink> Track<'_, S> {
-    pub(super) async fn keep_admitting(&self) -> Infallible {
+    pub(super) async fn keep_admitting(&self) -> ! {
         let second = self.following.second;
         let shortest_pause = second / ROUNDS_IN_A_SECOND_MAX;
         let (mut pause, mut last_round) = (shortest_pause, Instant::now());

@@ -1,7 +1,6 @@
 //! Fetches the partitions of one track. While the sink writes one response, the next fetch is under way.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -27,7 +26,7 @@ pub(super) type Probed<S> = (Rc<Member<S>>, i64, News);
 type AllNews = BTreeMap<TopicPartition, CopyResult<News>>;
 
 impl<S: Sink> Track<'_, S> {
-    pub(super) async fn keep_fetching(&self) -> Infallible {
+    pub(super) async fn keep_fetching(&self) -> ! {
         let following = self.following;
         let (mut session, mut loads, mut version) = (Session::default(), Vec::new(), 0);
         let (mut last_response, mut last_full_round) = (None, Instant::now());
@@ -171,7 +170,7 @@ impl<S: Sink> Track<'_, S> {
         (has_advanced, failures)
     }
 
-    pub(super) async fn keep_probing(&self) -> Infallible {
+    pub(super) async fn keep_probing(&self) -> ! {
         let following = self.following;
         loop {
             sleep(following.second * SECONDS_BETWEEN_PROBES).await;

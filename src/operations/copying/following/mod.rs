@@ -19,7 +19,6 @@ mod follower;
 
 use std::cell::{Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -250,7 +249,7 @@ impl<T: Clone + PartialEq> Following<T> {
     }
 
     /// Runs each track for as long as a route uses it.
-    pub async fn run<S: Sink<Target = T>>(&self, sink: &S) -> Infallible {
+    pub async fn run<S: Sink<Target = T>>(&self, sink: &S) -> ! {
         let (mut handles, mut running) = (BTreeMap::<TrackId, AbortHandle>::new(), FuturesUnordered::new());
         loop {
             let used = BTreeSet::from_iter(self.table.borrow().waiting.keys().copied());

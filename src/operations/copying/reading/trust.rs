@@ -8,7 +8,6 @@
 //! client's broker may have been cut off since, so the next success begins a new agreement.
 
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
@@ -123,7 +122,7 @@ impl<'a> Trust<'a> {
     }
 
     /// This is a job of its own, because a confirmation waits long for a silent broker.
-    pub async fn keep_renewing(&self) -> Infallible {
+    pub async fn keep_renewing(&self) -> ! {
         loop {
             let has_failed = !self.is_beyond_doubt(self.agreement()) && self.confirm().await.is_err();
             sleep(if has_failed { self.second } else { self.second / 10 }).await;

@@ -26,7 +26,6 @@ mod topics;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 
 use futures_util::future::{LocalBoxFuture, select_all};
 use tokio::time::{sleep, timeout};
@@ -73,7 +72,7 @@ struct Copier<'a> {
 
 impl Mirror {
     /// Copies until another process takes over. Once it has begun, it outlasts any outage of the clusters.
-    pub fn run(&self) -> LocalBoxFuture<'_, CopyResult<Infallible>> {
+    pub fn run(&self) -> LocalBoxFuture<'_, CopyResult<!>> {
         Box::pin(async move {
             let source_id = self.take_over().await?;
             let trust = Trust::new(

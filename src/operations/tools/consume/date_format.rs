@@ -1,6 +1,6 @@
 //! Formats times by a pattern of Java's `SimpleDateFormat`, with English names. Pure.
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 /// The letters that have a meaning in a pattern.
 const LETTERS: &str = "GyYMLwWDdFEuaHkKhmsSzZX";
@@ -45,7 +45,7 @@ impl DateFormat {
         }
     }
 
-    pub(super) fn format(&self, time: &Zoned) -> String {
+    pub(super) fn format(&self, time: &ZonedDateTime) -> String {
         let texts = self.0.iter().map(|part| match *part {
             Part::Literal(letter) => letter.to_string(),
             Part::Field(letter, width) => field(time, letter, width),
@@ -54,7 +54,7 @@ impl DateFormat {
     }
 }
 
-fn field(time: &Zoned, letter: char, width: usize) -> String {
+fn field(time: &ZonedDateTime, letter: char, width: usize) -> String {
     let named = |format: &str| time.strftime(format).to_string();
     let (day, hour) = (i16::from(time.day()), i16::from(time.hour()));
     // Weeks begin on Sunday, and week 1 is that which holds the first day of the year or month. So a week

@@ -4,9 +4,9 @@ use jiff::tz::{TimeZone, offset};
 
 use super::*;
 
-fn time() -> Zoned {
+fn time() -> ZonedDateTime {
     let time = jiff::civil::date(2024, 12, 30).at(0, 5, 9, 7_000_000);
-    time.to_zoned(TimeZone::fixed(offset(2))).unwrap()
+    time.to_zoned_datetime(TimeZone::fixed(offset(2))).unwrap()
 }
 
 #[test]

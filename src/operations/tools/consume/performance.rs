@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Command;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 use super::client;
 use super::date_format::DateFormat;
@@ -188,7 +188,7 @@ impl Measurement<'_> {
     }
 
     async fn run(&self, mut signals: StopSignals) -> ToolResult {
-        let start_time = Zoned::now();
+        let start_time = ZonedDateTime::now();
         let start = Sample {
             at: Instant::now(),
             records: 0,
@@ -227,7 +227,7 @@ impl Measurement<'_> {
             ));
         }
         if self.reporting_interval.is_none() {
-            let [from, to] = [start_time, Zoned::now()].map(|time| self.date_format.format(&time));
+            let [from, to] = [start_time, ZonedDateTime::now()].map(|time| self.date_format.format(&time));
             let is_interval = false;
             say!(self.call, "{from}, {to}, {}", rates(&start, &now, is_interval));
         }
@@ -257,7 +257,7 @@ impl Measurement<'_> {
     }
 
     fn print_interval(&self, from: &Sample, to: &Sample) {
-        let time = self.date_format.format(&Zoned::now());
+        let time = self.date_format.format(&ZonedDateTime::now());
         let (thread_id, is_interval) = (0, true);
         say!(self.call, "{time}, {thread_id}, {}", rates(from, to, is_interval));
     }

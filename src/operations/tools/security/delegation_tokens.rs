@@ -241,7 +241,7 @@ fn to_json(IssuedToken { id, hmac, terms }: &IssuedToken) -> Value {
 fn date(timestamp_ms: i64) -> String {
     match Timestamp::from_millisecond(timestamp_ms) {
         Ok(time) => time
-            .to_zoned(TimeZone::system())
+            .to_zoned_datetime(TimeZone::system())
             .strftime("%Y-%m-%dT%H:%M")
             .to_string(),
         Err(_) => timestamp_ms.to_string(),

@@ -6,7 +6,6 @@
 mod id_search;
 mod payloads;
 
-use std::convert::Infallible;
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -71,7 +70,7 @@ impl SchemaFetcher {
     }
 
     /// Ends only if the node's registry has not started, which that has reported.
-    async fn serve(self, node: Arc<dyn NodeView>) -> Option<Infallible> {
+    async fn serve(self, node: Arc<dyn NodeView>) -> Option<!> {
         let link = node.schema_link();
         let client = match self.0 {
             Origin::Outside(client) => client,
@@ -83,13 +82,11 @@ impl SchemaFetcher {
                 let mut settings = RegistrySettings::new(Identity::default());
                 settings.topic.name = name;
                 let (address, connector) = node.way_to_brokers()?;
-                return Some(serve_from_topic(&link, settings, address, connector).await);
+                serve_from_topic(&link, settings, address, connector).await
             }
         };
-        Some(
-            link.serve(async |subject, id| client.answer(subject, id).await)
-                .await,
-        )
+        link.serve(async |subject, id| client.answer(subject, id).await)
+            .await
     }
 }
 
@@ -99,7 +96,7 @@ pub async fn serve_from_topic(
     mut settings: RegistrySettings,
     address: Address,
     connector: Connector,
-) -> Infallible {
+) -> ! {
     settings.topic.may_be_created = false;
     let mut brokers = ClientSettings::without_bootstrap(connector, settings.request_timeout);
     brokers.bootstrap.push(address);

@@ -1,7 +1,6 @@
 //! Keeps this instance in the classic group that all instances of its registry form. Each rebalance of that
 //! group is an election: its assignment names the writer.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -88,7 +87,7 @@ impl Member {
         Some(self.trouble.lock().clone().unwrap_or_else(still_electing))
     }
 
-    pub(crate) async fn take_part(&self) -> Infallible {
+    pub(crate) async fn take_part(&self) -> ! {
         let mut number = 0;
         let mut last_writer: Option<Writer> = None;
         loop {

@@ -3,7 +3,6 @@
 //! No state is published before that. A partial one would answer 404 for schemas that exist, and that makes a
 //! consumer fail.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -89,7 +88,7 @@ impl Store {
         }
     }
 
-    pub(crate) async fn follow(&self) -> Infallible {
+    pub(crate) async fn follow(&self) -> ! {
         let mut leader = KnownLeader::default();
         loop {
             if let Err(error) = self.read_from_the_start(&mut leader).await {

@@ -10,7 +10,6 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -351,7 +350,7 @@ impl ShareShard {
         is_due.then(|| ShareRecord::snapshot(key, state.next_snapshot(now_ms)))
     }
 
-    fn next_round(&self) -> Effect<Upkeep, Infallible> {
+    fn next_round(&self) -> Effect<Upkeep, !> {
         Upkeep::Begin.after(self.config.cold_snapshot_interval_ms)
     }
 }
@@ -359,8 +358,8 @@ impl ShareShard {
 impl CoordinatorShard for ShareShard {
     type Record = ShareRecord;
     type Timer = Upkeep;
-    type Reply = Infallible;
-    type Pending = Infallible;
+    type Reply = !;
+    type Pending = !;
 
     fn fails_fast_while_stalled() -> bool {
         true
@@ -399,7 +398,7 @@ impl CoordinatorShard for ShareShard {
         self.states.commit(offset);
     }
 
-    fn revert(&mut self, offset: i64) -> Vec<Effect<Upkeep, Infallible>> {
+    fn revert(&mut self, offset: i64) -> Vec<Effect<Upkeep, !>> {
         self.states.revert(offset);
         Vec::new()
     }
@@ -448,7 +447,7 @@ impl CoordinatorShard for ShareShard {
     fn on_appended(
         &mut self,
         _context: &OperationContext,
-        pending: Infallible,
+        pending: !,
         _result: Result<(), ErrorCode>,
     ) -> Outcome<Self, ()> {
         match pending {}

@@ -1,4 +1,3 @@
-use std::convert::Infallible;
 use std::sync::atomic::AtomicBool;
 
 use super::*;
@@ -17,7 +16,7 @@ fn who_comes_while_another_syncs_waits_for_it_and_syncs_nothing() {
             });
             assert!(unsynced.is_marked());
             is_durable.store(true, Ordering::Release);
-            Ok::<_, Infallible>(())
+            Ok::<_, !>(())
         });
         assert_eq!(synced, Ok(()));
     });
@@ -32,10 +31,10 @@ fn what_is_marked_during_a_sync_or_before_one_that_fails_is_left_to_the_next() {
     assert!(unsynced.is_marked());
     let synced = unsynced.sync(|| {
         unsynced.mark();
-        Ok::<_, Infallible>(())
+        Ok::<_, !>(())
     });
     assert_eq!(synced, Ok(()));
     assert!(unsynced.is_marked());
-    assert_eq!(unsynced.sync(|| Ok::<_, Infallible>(())), Ok(()));
+    assert_eq!(unsynced.sync(|| Ok::<_, !>(())), Ok(()));
     assert!(!unsynced.is_marked());
 }

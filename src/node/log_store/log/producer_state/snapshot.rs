@@ -63,10 +63,8 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<Vec<ProducerStateEntry>, CorruptS
     if count.checked_mul(SNAPSHOT_ENTRY_SIZE) != Some(entries.len()) {
         return Err(CorruptSnapshot::Length);
     }
-    Ok(entries
-        .chunks_exact(SNAPSHOT_ENTRY_SIZE)
-        .map(decode_entry)
-        .collect())
+    let (entries, _) = entries.as_chunks::<SNAPSHOT_ENTRY_SIZE>();
+    Ok(entries.iter().map(|entry| decode_entry(entry)).collect())
 }
 
 /// `bytes` must be one whole entry.

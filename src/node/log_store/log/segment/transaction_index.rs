@@ -118,7 +118,8 @@ struct IndexContent {
 impl IndexContent {
     /// Notes that the file has these entries behind its earlier ones.
     fn add_written(&mut self, bytes: &[u8]) {
-        for (entry, txn) in bytes.chunks_exact(ENTRY_SIZE).zip(decode_all(bytes)) {
+        let (entries, _) = bytes.as_chunks::<ENTRY_SIZE>();
+        for (entry, txn) in entries.iter().zip(decode_all(bytes)) {
             let open = self.blocks.pop_if(|block| block.entries < BLOCK_ENTRIES);
             self.blocks.push(BlockSummary {
                 entries: open.map_or(0, |block| block.entries) + 1,

@@ -310,9 +310,9 @@ impl UnifiedLog {
         &self,
         records: &Bytes,
         epoch_limit: Option<i32>,
-    ) -> Result<(SmallVec<[AppendedBatch; 1]>, LogAppendInfo), LogError> {
+    ) -> Result<(SmallVec<AppendedBatch, 1>, LogAppendInfo), LogError> {
         let mut info = self.nothing_appended();
-        let mut batches = SmallVec::<[AppendedBatch; 1]>::new();
+        let mut batches = SmallVec::<AppendedBatch, 1>::new();
         for batch in Batches::of_bytes(records) {
             let (header, bytes) = match batch {
                 Ok(batch) => batch,

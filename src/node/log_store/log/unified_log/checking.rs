@@ -150,7 +150,7 @@ impl UnifiedLog {
         }
         // The caller may hold this lock already. During a truncation, which may be the caller's own, the
         // findings would mean nothing.
-        let Some(_reading) = self.reading.try_read_recursive() else {
+        let Some(_reading) = self.reading.try_read() else {
             return Ok(());
         };
         // Many consumers meet the same damage at once, and one examination serves them all.

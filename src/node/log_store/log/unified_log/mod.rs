@@ -79,7 +79,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use kavka_io::clock::AtomicMonotonicMs;
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::{Mutex, MutexGuard, RecursiveRwLock, RwLock};
 use uuid::Uuid;
 
 use self::durable::Durability;
@@ -163,7 +163,9 @@ pub struct UnifiedLog {
     flushing: Mutex<()>,
     removal: Mutex<()>,
     preparing: Mutex<()>,
-    reading: RwLock<()>,
+    /// A reader that meets damage takes this again. Only followers truncate, and few clients read those, so
+    /// the readers do not starve a truncation.
+    reading: RecursiveRwLock<()>,
     writer: Mutex<WriterState>,
     /// It holds the count of truncations and the log end for which `prepare_roll` has sealed the segment.
     marking: Mutex<Option<(u64, i64)>>,
@@ -220,7 +222,7 @@ impl UnifiedLog {
             flushing: Mutex::new(()),
             removal: Mutex::new(()),
             preparing: Mutex::new(()),
-            reading: RwLock::new(()),
+            reading: RecursiveRwLock::new(()),
             writer: Mutex::new(WriterState {
                 producer_state: loaded.producer_state,
                 epoch_file: loaded.epoch_file,

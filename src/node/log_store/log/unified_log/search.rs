@@ -6,7 +6,7 @@
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
-use parking_lot::RwLockReadGuard;
+use parking_lot::RecursiveRwLockReadGuard;
 
 use crate::segment::batch_scanner::ScanError;
 use crate::segment::{LogSegment, floor_segment};
@@ -48,7 +48,7 @@ impl UnifiedLog {
             };
             let mut visit = |header: &BatchHeader, batch: &[u8]| {
                 let search = || search_batch(header, batch, timestamp, min_offset, allowance);
-                let found = RwLockReadGuard::unlocked(&mut reading, search)?;
+                let found = RecursiveRwLockReadGuard::unlocked(&mut reading, search)?;
                 if found.is_some() || self.truncations() != truncations {
                     return Ok(ControlFlow::Break(found));
                 }

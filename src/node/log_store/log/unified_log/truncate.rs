@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use parking_lot::{MutexGuard, RwLockWriteGuard};
+use parking_lot::{MutexGuard, RecursiveRwLockWriteGuard};
 
 use super::tiered::LocalBeginning;
 use super::{SEGMENTS_A_STEP, WriterState};
@@ -178,7 +178,7 @@ impl UnifiedLog {
     /// take the directory offline.
     fn rename_early_if_many(
         &self,
-        reading: &mut RwLockWriteGuard<'_, ()>,
+        reading: &mut RecursiveRwLockWriteGuard<'_, ()>,
         writer: &mut MutexGuard<'_, WriterState>,
         doomed: &[Arc<LogSegment>],
         offset: i64,
@@ -204,7 +204,7 @@ impl UnifiedLog {
             self.files.sync_folder()
         };
         writer.is_truncating = true;
-        let renamed = MutexGuard::unlocked(writer, || RwLockWriteGuard::unlocked(reading, rename));
+        let renamed = MutexGuard::unlocked(writer, || RecursiveRwLockWriteGuard::unlocked(reading, rename));
         writer.is_truncating = false;
         renamed
     }

@@ -222,13 +222,13 @@ fn inspector(check: &mut Option<Box<BatchCheck>>) -> Option<&mut dyn Inspector> 
 }
 
 /// The batches of a request. Most have only one.
-pub type SentBatches = SmallVec<[(TopicIdPartition, Bytes); 1]>;
-type Results = SmallVec<[(TopicIdPartition, AppendResult); 1]>;
+pub type SentBatches = SmallVec<(TopicIdPartition, Bytes), 1>;
+type Results = SmallVec<(TopicIdPartition, AppendResult), 1>;
 
 /// A produce whose records are in the leader's log, but not necessarily synced or replicated.
 pub struct Appended {
     results: Results,
-    pending: SmallVec<[PendingAppend; 1]>,
+    pending: SmallVec<PendingAppend, 1>,
     /// Each has the index of its result.
     syncing: Vec<(usize, Syncing)>,
     /// `None` if nothing has to be waited for.

@@ -76,12 +76,12 @@ pub(crate) struct ChangedPartitions(Mutex<Changes>);
 
 #[derive(Debug, Default)]
 struct Changes {
-    numbers: SmallVec<[PartitionNumber; 4]>,
+    numbers: SmallVec<PartitionNumber, 4>,
     waiter: Option<Arc<Waiter>>,
 }
 
 impl ChangedPartitions {
-    pub fn take(&self) -> SmallVec<[PartitionNumber; 4]> {
+    pub fn take(&self) -> SmallVec<PartitionNumber, 4> {
         std::mem::take(&mut self.0.lock().numbers)
     }
 
@@ -385,7 +385,7 @@ pub(super) async fn wait_for_all<T>(
     deadline: Instant,
 ) -> bool {
     let waiter = Waiter::new(items.len());
-    let mut guards = SmallVec::<[_; 2]>::with_capacity(items.len());
+    let mut guards = SmallVec::<_, 2>::with_capacity(items.len());
     for item in items {
         let (list, watermark) = target(item);
         let guard = list.watch_offset(&waiter, watermark);

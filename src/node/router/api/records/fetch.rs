@@ -425,7 +425,7 @@ fn with_body<'a, T>(
     let version = context.api_version;
     // This collects the endpoints of the leaders that are looked up. Most responses need none.
     let mut leaders: Option<CurrentLeaders> = None;
-    let mut partitions = SmallVec::<[_; 4]>::with_capacity(answers.size_hint().0);
+    let mut partitions = SmallVec::<_, 4>::with_capacity(answers.size_hint().0);
     for answer in answers {
         let SessionPartition {
             topic_id,

@@ -36,7 +36,7 @@ pub(super) struct FetchFields {
     pub isolation_level: i8,
     pub session: FetchMetadata,
     /// No partition is listed twice. Within a session, most requests name one partition or two.
-    pub requested: SmallVec<[(SessionPartition, FetchPartition); 2]>,
+    pub requested: SmallVec<(SessionPartition, FetchPartition), 2>,
     pub forgotten: Vec<SessionPartition>,
     pub rack: Option<Arc<str>>,
 }

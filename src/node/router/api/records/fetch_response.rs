@@ -82,7 +82,7 @@ struct FetchEncoder<'a> {
     version: i16,
     out: MessageWriter,
     /// The records of each partition, and how many bytes of `out` come before them.
-    records: SmallVec<[(usize, &'a [FileSlice]); 4]>,
+    records: SmallVec<(usize, &'a [FileSlice]), 4>,
 }
 
 impl<'a> FetchEncoder<'a> {

@@ -20,7 +20,7 @@ pub(super) struct ProduceFields {
     pub transactional_id: Option<StrBytes>,
     pub acks: i16,
     pub timeout_ms: i32,
-    pub topics: SmallVec<[SentTopic; 1]>,
+    pub topics: SmallVec<SentTopic, 1>,
 }
 
 /// A request names a topic either by name or by id, and the other field is empty.
@@ -29,7 +29,7 @@ pub(super) struct SentTopic {
     pub name: StrBytes,
     pub topic_id: Uuid,
     /// The index and the records of each partition.
-    pub partitions: SmallVec<[(i32, Option<Bytes>); 1]>,
+    pub partitions: SmallVec<(i32, Option<Bytes>), 1>,
 }
 
 impl From<ProduceRequest> for ProduceFields {

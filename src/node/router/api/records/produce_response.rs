@@ -50,7 +50,7 @@ pub(super) struct AnsweredTopic {
     /// `None` if the request names the topic by its id.
     pub name: Option<Arc<str>>,
     pub topic_id: Uuid,
-    pub outcomes: SmallVec<[PartitionOutcome; 1]>,
+    pub outcomes: SmallVec<PartitionOutcome, 1>,
 }
 
 impl AnsweredTopic {
@@ -70,7 +70,7 @@ impl AnsweredTopic {
 /// The request's topics and partitions in order, without the records. The response follows this layout.
 #[derive(Default)]
 pub(super) struct ResponseLayout {
-    topics: SmallVec<[AnsweredTopic; 1]>,
+    topics: SmallVec<AnsweredTopic, 1>,
 }
 
 impl ResponseLayout {

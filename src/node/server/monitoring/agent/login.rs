@@ -137,12 +137,10 @@ fn read_hash(basic: &Setting<'_>) -> Result<SaltedHash, AgentError> {
     let digits: Option<Vec<u32>> = digits.map(|digit| digit.to_digit(16)).collect();
     let digits = digits.filter(|digits| !digits.is_empty() && digits.len().is_multiple_of(2));
     let digits = digits.ok_or_else(|| setting.error("must be hexadecimal"))?;
+    let (pairs, _) = digits.as_chunks();
     Ok(SaltedHash {
         salt: basic.get("salt").required_text()?.to_owned(),
-        hash: digits
-            .chunks_exact(2)
-            .map(|pair| (pair[0] * 16 + pair[1]) as u8)
-            .collect(),
+        hash: pairs.iter().map(|[high, low]| (high * 16 + low) as u8).collect(),
     })
 }
 

@@ -1,6 +1,6 @@
 //! The list of ACLs, and the deletion of exactly one.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{ACLS, form_page, list_page};
 use crate::link::Link;
@@ -48,7 +48,7 @@ pub(super) async fn list(visit: &Visit) -> ConsoleResult {
     )
 }
 
-fn table(visit: &Visit, mut acls: Vec<AccessControlEntry>) -> Markup {
+fn table(visit: &Visit, mut acls: Vec<AccessControlEntry>) -> Html {
     let listing = Listing::of(&visit.here, &visit.query);
     acls.retain(|acl| {
         [&acl.principal, &acl.resource_name, &acl.host]
@@ -105,7 +105,7 @@ fn table(visit: &Visit, mut acls: Vec<AccessControlEntry>) -> Markup {
     }
 }
 
-fn permission(acl: &AccessControlEntry) -> Markup {
+fn permission(acl: &AccessControlEntry) -> Html {
     let tone = if acl.permission_type == codes::ALLOW {
         Tone::Good
     } else {
@@ -114,7 +114,7 @@ fn permission(acl: &AccessControlEntry) -> Markup {
     widgets::badge(tone, in_words(permission_type_name(acl.permission_type)))
 }
 
-fn resource(acl: &AccessControlEntry) -> Markup {
+fn resource(acl: &AccessControlEntry) -> Html {
     html! {
         span.muted { (in_words(resource_type_name(acl.resource_type))) } " " (text::name(&acl.resource_name))
         @if acl.pattern_type == codes::PREFIXED { " " (widgets::badge(Tone::Plain, "prefix")) }

@@ -14,7 +14,7 @@ mod passwords;
 mod quotas;
 mod users;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::Route;
 use crate::link::Link;
@@ -68,7 +68,7 @@ fn list_page(
     visit: &Visit,
     tab: Tab,
     add_button: Option<(&'static str, &'static str)>,
-    list: Result<Markup, Problem>,
+    list: Result<Html, Problem>,
 ) -> ConsoleResult {
     let tabs = [ACLS, USERS, QUOTAS].map(|tab| (Link::to(tab.path), tab.name));
     let tabs = widgets::tabs(&tabs, tab.name);
@@ -97,6 +97,6 @@ fn matches_user(listing: &Listing, name: &str) -> bool {
     listing.matches(name) || (!listing.matches("User") && listing.matches(&format!("User:{name}")))
 }
 
-fn form_page(tab: Tab, title: &str, form: Markup) -> Page {
+fn form_page(tab: Tab, title: &str, form: Html) -> Page {
     Page::new(title, html! { .card.narrow { .padded { (form) } } }).under(Link::to(tab.path), tab.name)
 }

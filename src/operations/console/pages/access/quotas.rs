@@ -4,7 +4,7 @@
 //! `user-default=on`.
 
 use futures_util::future::try_join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{QUOTAS, form_page, list_page, matches_user, user_name};
 use crate::fields::{self, Fields};
@@ -107,7 +107,7 @@ fn labelled_parts(entity: &ClientQuotaEntity) -> Vec<(&'static str, Option<&str>
     parts
 }
 
-fn subject(entity: &ClientQuotaEntity) -> Markup {
+fn subject(entity: &ClientQuotaEntity) -> Html {
     html! {
         @for (label, name) in labelled_parts(entity) {
             div {
@@ -136,7 +136,7 @@ fn unit_of(key: &str) -> &'static str {
     found.map_or("", |(_, unit)| unit)
 }
 
-fn limit(key: &str, value: f64) -> Markup {
+fn limit(key: &str, value: f64) -> Html {
     html! { (digits(value)) " " span.muted { (unit_of(key)) } }
 }
 
@@ -175,7 +175,7 @@ struct QuotaRow<'a> {
     value: f64,
 }
 
-fn table(visit: &Visit, mut all: Vec<EntityQuotas>) -> Markup {
+fn table(visit: &Visit, mut all: Vec<EntityQuotas>) -> Html {
     let listing = Listing::of(&visit.here, &visit.query);
     all.retain(|quotas| {
         quotas.entity.iter().any(|(part, name)| match name {

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::passwords::{closing_link, link};
 use super::{USERS, list_page, matches_user};
@@ -39,7 +39,7 @@ pub(super) async fn list(visit: &Visit) -> ConsoleResult {
 /// user whose credentials could not be read has one row, with the error.
 type Row<'a> = (&'a str, Result<(Option<ScramMechanism>, i32), &'a ClusterError>);
 
-fn row(visit: &Visit, &(name, credential): &Row<'_>, has_quotas: bool) -> Markup {
+fn row(visit: &Visit, &(name, credential): &Row<'_>, has_quotas: bool) -> Html {
     html! {
         tr {
             td.wide {
@@ -58,7 +58,7 @@ fn row(visit: &Visit, &(name, credential): &Row<'_>, has_quotas: bool) -> Markup
     }
 }
 
-fn actions(user: &str, mechanism: Option<ScramMechanism>, iterations: i32) -> Markup {
+fn actions(user: &str, mechanism: Option<ScramMechanism>, iterations: i32) -> Html {
     let Some(mechanism) = mechanism else {
         return html! {};
     };
@@ -69,7 +69,7 @@ fn actions(user: &str, mechanism: Option<ScramMechanism>, iterations: i32) -> Ma
     }
 }
 
-fn table(visit: &Visit, mut users: Vec<ScramUser>, quotas: &[EntityQuotas]) -> Markup {
+fn table(visit: &Visit, mut users: Vec<ScramUser>, quotas: &[EntityQuotas]) -> Html {
     let names = quotas
         .iter()
         .flat_map(|quota| quota.entity.values().filter_map(Option::as_deref));

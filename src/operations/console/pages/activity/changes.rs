@@ -1,6 +1,6 @@
 //! The recent changes that all nodes have recorded, with the newest first.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{chosen_filters, filter_value, hidden_topics, missing_nodes, narrowing, since_field, unanswered};
 use crate::link::Link;
@@ -70,7 +70,7 @@ pub(super) async fn list(visit: &Visit) -> ConsoleResult {
     Ok(Page::new("Changes", body).with_subtitle(subtitle).into())
 }
 
-fn table(visit: &Visit, changes: Vec<Change>) -> Markup {
+fn table(visit: &Visit, changes: Vec<Change>) -> Html {
     let columns = ["Time", "User", "Change", "Resource", "Outcome", "Values"].map(TableColumn::text);
     let keys = |it: &Change| {
         sort_keys![
@@ -120,11 +120,11 @@ fn texts_of_values(change: &Change) -> Vec<String> {
     values_of(change).iter().map(ChangedValue::to_string).collect()
 }
 
-fn unbroken(words: &str) -> Markup {
+fn unbroken(words: &str) -> Html {
     html! { span.nowrap[words.len() <= UNBROKEN_BYTES_MAX] { (text::name(words)) } }
 }
 
-fn value_with_remark(changed @ ChangedValue { key, value, .. }: &ChangedValue<'_>) -> Markup {
+fn value_with_remark(changed @ ChangedValue { key, value, .. }: &ChangedValue<'_>) -> Html {
     let pair = html! {
         code.pair { span { (unbroken(&format!("{key}="))) wbr; @if !value.is_empty() { (unbroken(value)) } } } " "
     };

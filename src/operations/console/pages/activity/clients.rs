@@ -1,6 +1,6 @@
 //! The applications that use the cluster or one topic, and the topics that none was seen to use.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     chosen_filters, filter_value, hidden_topics, missing_nodes, narrowing, reason, since_field, unanswered,
@@ -28,7 +28,7 @@ fn filter_of(visit: &Visit) -> ConsoleResult<ClientFilter> {
     )?)
 }
 
-fn page(tab: &str, body: Markup) -> Page {
+fn page(tab: &str, body: Html) -> Page {
     let tabs = [
         (Link::to("clients"), "Applications"),
         (Link::to("idle-topics"), "Idle topics"),
@@ -106,7 +106,7 @@ pub(super) async fn list(visit: &Visit) -> ConsoleResult {
         .into())
 }
 
-fn table(visit: &Visit, applications: Vec<Application>, now_ms: i64) -> Markup {
+fn table(visit: &Visit, applications: Vec<Application>, now_ms: i64) -> Html {
     let columns = [
         TableColumn::text("Client"),
         TableColumn::text("User"),
@@ -138,7 +138,7 @@ fn table(visit: &Visit, applications: Vec<Application>, now_ms: i64) -> Markup {
         .paged(applications, keys, |it| row(visit, it, now_ms))
 }
 
-fn row(visit: &Visit, application: &Application, now_ms: i64) -> Markup {
+fn row(visit: &Visit, application: &Application, now_ms: i64) -> Html {
     let Application {
         id,
         topics,
@@ -182,7 +182,7 @@ fn row(visit: &Visit, application: &Application, now_ms: i64) -> Markup {
 }
 
 /// Shows the first names, and the others after a click.
-fn folded(names: &[&str], show: impl Fn(&str) -> Markup) -> Markup {
+fn folded(names: &[&str], show: impl Fn(&str) -> Html) -> Html {
     let (first, rest) = names.split_at(names.len().min(NAMES_SHOWN_MAX));
     html! {
         @for name in first { div { (show(name)) } }
@@ -193,7 +193,7 @@ fn folded(names: &[&str], show: impl Fn(&str) -> Markup) -> Markup {
 }
 
 /// The writers and the readers of a topic, for [`widgets::facts`].
-pub(in crate::pages) async fn facts_of_topic(visit: &Visit, topic: &str) -> Vec<(&'static str, Markup)> {
+pub(in crate::pages) async fn facts_of_topic(visit: &Visit, topic: &str) -> Vec<(&'static str, Html)> {
     let usage = match visit.cluster_with_short_timeouts().usage_of(&[topic]).await {
         Ok(usage) => usage,
         Err(error) => {

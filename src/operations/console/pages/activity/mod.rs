@@ -10,7 +10,7 @@ mod changes;
 pub(super) mod clients;
 mod closing;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::Route;
 use crate::reply::{ConsoleResult, Problem};
@@ -80,12 +80,12 @@ fn unanswered(title: &str, error: &ClusterError) -> ConsoleResult {
     }
 }
 
-fn missing_nodes(coverage: &Coverage) -> Markup {
+fn missing_nodes(coverage: &Coverage) -> Html {
     html! { @for warning in coverage.warnings() { (widgets::notice(Tone::Warn, text::name(&warning))) } }
 }
 
 /// Warns if a filter names a topic whose rows the brokers hide from this user.
-async fn hidden_topics(visit: &Visit) -> Markup {
+async fn hidden_topics(visit: &Visit) -> Html {
     let filters = ["topic", "writes", "reads"].map(|name| filter_value(visit, name));
     let names = Vec::from_iter(filters.into_iter().flatten().filter(|name| !name.ends_with('*')));
     if names.is_empty() {
@@ -109,7 +109,7 @@ fn filter_value<'a>(visit: &'a Visit, name: &str) -> Option<&'a str> {
 }
 
 /// A button for each of these filters that the address has. It removes the filter.
-fn chosen_filters<'a>(visit: &Visit, names: impl IntoIterator<Item = &'a str>) -> Markup {
+fn chosen_filters<'a>(visit: &Visit, names: impl IntoIterator<Item = &'a str>) -> Html {
     html! {
         @for name in names {
             @if let Some(value) = filter_value(visit, name) {
@@ -122,11 +122,11 @@ fn chosen_filters<'a>(visit: &Visit, names: impl IntoIterator<Item = &'a str>) -
 }
 
 /// A value as a link to the same page, narrowed to the rows that have it.
-fn narrowing(visit: &Visit, name: &str, value: &str) -> Markup {
+fn narrowing(visit: &Visit, name: &str, value: &str) -> Html {
     html! { a.narrows href=(visit.here.clone().without("page").with(name, value)) { (text::name(value)) } }
 }
 
-fn since_field(visit: &Visit) -> Markup {
+fn since_field(visit: &Visit) -> Html {
     html! {
         label.check { "Since" input name="since" value=[visit.query.text("since")] placeholder="12h, or a time" size="14"; }
     }

@@ -1,6 +1,6 @@
 //! The list of brokers, and one broker with its disks, its configs and its restart check.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::graphs;
 use super::overview::as_far_as_allowed;
@@ -39,7 +39,7 @@ pub(super) async fn list(visit: &Visit) -> ConsoleResult {
     Ok(Page::new("Brokers", body).refreshed_every(15).into())
 }
 
-fn table_of_brokers(visit: &Visit, overview: &Overview) -> Markup {
+fn table_of_brokers(visit: &Visit, overview: &Overview) -> Html {
     // If the partitions could not be read, a broker's counts of leaders and replicas are not known.
     let if_counted = |count: usize| overview.partitions.is_some().then_some(count);
     let keys = |(id, broker): &(&i32, &Broker)| {
@@ -110,7 +110,7 @@ fn state(broker: &Broker) -> (Tone, &'static str) {
 }
 
 /// Shows how full the directory is.
-fn fill(directory: &LogDir) -> Markup {
+fn fill(directory: &LogDir) -> Html {
     let meter = |share: f64| {
         let tone = if share >= DISK_SHARE_MAX {
             Tone::Warn
@@ -144,7 +144,7 @@ async fn running(visit: &Visit, id: i32) -> ConsoleResult<kavka_cluster_client::
     node.ok_or_else(|| Problem::unavailable(format!("Broker {id} is not among the brokers that run.")))
 }
 
-fn page(id: i32, tab: &str, body: Markup) -> Page {
+fn page(id: i32, tab: &str, body: Html) -> Page {
     let to = |path| Link::to(path).with("id", id);
     let tabs = [
         (to("broker"), "Disks"),
@@ -155,7 +155,7 @@ fn page(id: i32, tab: &str, body: Markup) -> Page {
     Page::new(format!("Broker {id}"), body).under(Link::to("brokers"), "Brokers")
 }
 
-fn or_problem_card(part: ConsoleResult<Markup>) -> Markup {
+fn or_problem_card(part: ConsoleResult<Html>) -> Html {
     part.unwrap_or_else(|problem| html! { .card { (widgets::unread(problem)) } })
 }
 
@@ -188,7 +188,7 @@ pub(super) async fn disks(visit: &Visit) -> ConsoleResult {
         .into())
 }
 
-fn directories(visit: &Visit, log_dirs: &[LogDir]) -> Markup {
+fn directories(visit: &Visit, log_dirs: &[LogDir]) -> Html {
     let keys = |directory: &&LogDir| {
         sort_keys![
             &directory.path,
@@ -231,7 +231,7 @@ fn directories(visit: &Visit, log_dirs: &[LogDir]) -> Markup {
     )
 }
 
-fn largest_replicas(visit: &Visit, log_dirs: &[LogDir]) -> Markup {
+fn largest_replicas(visit: &Visit, log_dirs: &[LogDir]) -> Html {
     let mut all = Vec::new();
     for directory in log_dirs {
         all.extend(directory.replicas.iter().map(|replica| (directory, replica)));

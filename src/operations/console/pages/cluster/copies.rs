@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::link::Link;
 use crate::pages::refusal::{ExplainDenial, Need};
@@ -20,7 +20,7 @@ async fn state(visit: &Visit) -> ConsoleResult<State> {
         .explain_denial(&[Need::Topic(Read, STATE_TOPIC)])
 }
 
-fn page(title: &str, subtitle: Markup, body: Markup) -> Reply {
+fn page(title: &str, subtitle: Html, body: Html) -> Reply {
     Page::new(title, widgets::live("copy", body))
         .under(Link::overview(), "Overview")
         .with_subtitle(subtitle)
@@ -28,7 +28,7 @@ fn page(title: &str, subtitle: Markup, body: Markup) -> Reply {
         .into()
 }
 
-fn notices(failures: &BTreeMap<String, String>, notes: &[String]) -> Markup {
+fn notices(failures: &BTreeMap<String, String>, notes: &[String]) -> Html {
     html! {
         @for (job, cause) in failures {
             (widgets::notice(Tone::Bad, html! { strong { "It fails in " (text::name(job)) ". " } (text::name(cause)) }))
@@ -76,7 +76,7 @@ pub(super) async fn mirror(visit: &Visit) -> ConsoleResult {
     Ok(page(name, subtitle, body))
 }
 
-fn table_of_topics(visit: &Visit, topics: Vec<(&String, &TopicEntry)>, report: Option<&Report>) -> Markup {
+fn table_of_topics(visit: &Visit, topics: Vec<(&String, &TopicEntry)>, report: Option<&Report>) -> Html {
     // A report names only the topics that lag most.
     let reported = |name: &str| report?.topics.get(name);
     let phase = |name: &str, entry: &TopicEntry| match entry.phase {

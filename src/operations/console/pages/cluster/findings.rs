@@ -3,14 +3,14 @@
 //! The level `Unread` means that a request has failed, so there may be trouble. `Unseen` means that this
 //! cluster cannot report some kinds of trouble.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::link::Link;
 use crate::view::{Tone, text, widgets};
 use kavka_health::diagnosis::{self, FINDINGS_OF_A_KIND_SHOWN_MAX, Finding, Level};
 
 /// `is_all_seen` is false if the user's rights or the size of the cluster hide something from the diagnosis.
-pub(super) fn of(findings: &[Finding], is_all_seen: bool) -> Markup {
+pub(super) fn of(findings: &[Finding], is_all_seen: bool) -> Html {
     html! {
         (banner(findings, is_all_seen))
         @if !findings.is_empty() {
@@ -26,7 +26,7 @@ pub(super) fn of(findings: &[Finding], is_all_seen: bool) -> Markup {
     }
 }
 
-fn banner(findings: &[Finding], is_all_seen: bool) -> Markup {
+fn banner(findings: &[Finding], is_all_seen: bool) -> Html {
     let mut headline = diagnosis::headline(findings);
     if !is_all_seen {
         headline.level = headline.level.min(Level::Unseen);
@@ -49,7 +49,7 @@ fn banner(findings: &[Finding], is_all_seen: bool) -> Markup {
     widgets::notice(tone, html! { strong { (words) ". " } (text::printable(meaning)) })
 }
 
-fn one(finding: &Finding) -> Markup {
+fn one(finding: &Finding) -> Html {
     let tone = match finding.level {
         Level::Trouble => Tone::Bad,
         Level::Unread | Level::Advice => Tone::Warn,

@@ -3,7 +3,7 @@
 //! Kafka's protocol tells neither bytes nor latencies, so those need kavka's brokers. The node that serves
 //! the console keeps its own. All else is sampled while the page is open.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::history::{GAP, SAMPLE_STEP_MAX_MS, TRAFFIC_INTERVAL_MS, Traffic, rates};
 use crate::view::chart::Chart;
@@ -22,7 +22,7 @@ const TRAFFIC_STEP_MAX_MS: i64 = TRAFFIC_INTERVAL_MS * 3 / 2;
 const SAMPLING: &str = "It is sampled while this page is open.";
 
 /// The throughput of the cluster. It is `None` if no broker tells it to this user.
-pub(super) async fn of_brokers(visit: &Visit) -> Option<Markup> {
+pub(super) async fn of_brokers(visit: &Visit) -> Option<Html> {
     let ([bytes_in, bytes_out], coverage) = visit
         .cluster_with_short_timeouts()
         .bytes_of_clients()
@@ -55,8 +55,8 @@ fn bytes_per_second(bytes: f64) -> String {
 /// The graphs of the node that serves the console.
 pub(super) struct NodeGraphs {
     pub(super) node_id: i32,
-    pub(super) throughput: Markup,
-    pub(super) latency: Markup,
+    pub(super) throughput: Html,
+    pub(super) latency: Html,
 }
 
 pub(super) fn of_node(visit: &Visit) -> Option<NodeGraphs> {
@@ -113,7 +113,7 @@ fn with_blank(amount: String) -> String {
 }
 
 /// The records that the topics of `metadata` receive. Only leaders for which `is_up` is true are asked.
-pub(super) async fn of_records(visit: &Visit, metadata: &Metadata, is_up: impl Fn(i32) -> bool) -> Markup {
+pub(super) async fn of_records(visit: &Visit, metadata: &Metadata, is_up: impl Fn(i32) -> bool) -> Html {
     let topics = || metadata.known_topics().filter(|(_, topic)| !topic.is_internal);
     let all =
         topics().flat_map(|(name, topic)| topic.partitions.iter().map(move |partition| (name, partition)));
@@ -162,7 +162,7 @@ async fn sum_of_end_offsets(visit: &Visit, partitions: Vec<TopicPartition>) -> O
 }
 
 /// A sum that lacks groups or partitions would look like progress, so it has a line of its own.
-pub(super) fn of_lag(visit: &Visit, lag: i64, is_whole: bool) -> Markup {
+pub(super) fn of_lag(visit: &Visit, lag: i64, is_whole: bool) -> Html {
     let line = |name, is_drawn| {
         let value = if is_drawn { lag as f64 } else { GAP };
         (name, visit.sample(&format!("lag of all groups, {name}"), value))

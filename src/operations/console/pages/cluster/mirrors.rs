@@ -1,6 +1,6 @@
 //! The tables of the cluster's mirrors and backups. The findings above them say what holds one up.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::link::Link;
 use crate::view::table::{TableColumn, sort_keys};
@@ -8,7 +8,7 @@ use crate::view::{Tone, text, widgets};
 use crate::visit::Visit;
 use kavka_health::mirrors::{Activity, BackupSummary, MirrorSummary};
 
-pub(super) fn card(visit: &Visit, mirrors: &[MirrorSummary<'_>]) -> Markup {
+pub(super) fn card(visit: &Visit, mirrors: &[MirrorSummary<'_>]) -> Html {
     if mirrors.is_empty() {
         return html! {};
     }
@@ -41,7 +41,7 @@ pub(super) fn card(visit: &Visit, mirrors: &[MirrorSummary<'_>]) -> Markup {
     )
 }
 
-pub(super) fn backups_card(visit: &Visit, backups: &[BackupSummary<'_>]) -> Markup {
+pub(super) fn backups_card(visit: &Visit, backups: &[BackupSummary<'_>]) -> Html {
     if backups.is_empty() {
         return html! {};
     }
@@ -75,7 +75,7 @@ pub(super) fn backups_card(visit: &Visit, backups: &[BackupSummary<'_>]) -> Mark
     widgets::card("Backups", table)
 }
 
-fn row(mirror: &MirrorSummary<'_>) -> Markup {
+fn row(mirror: &MirrorSummary<'_>) -> Html {
     let tone = match mirror.state {
         Activity::Running if mirror.stopped_topics > 0 => Tone::Warn,
         Activity::Running => Tone::Good,

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{findings, graphs, mirrors};
 use crate::link::Link;
@@ -97,7 +97,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         .into())
 }
 
-async fn graphs_of_traffic(visit: &Visit, answers: &Answers) -> Markup {
+async fn graphs_of_traffic(visit: &Visit, answers: &Answers) -> Html {
     // The node's own graphs come from no request that a broker could deny. So they are shown only if a
     // request that needs Describe on the cluster has succeeded.
     let may_describe_cluster =
@@ -113,7 +113,7 @@ async fn graphs_of_traffic(visit: &Visit, answers: &Answers) -> Markup {
 }
 
 /// Only the brokers that have just answered are asked for the ends of their partitions.
-async fn graph_of_records(visit: &Visit, answers: &Answers) -> Markup {
+async fn graph_of_records(visit: &Visit, answers: &Answers) -> Html {
     let has_answered = |id: i32| {
         answers
             .brokers
@@ -127,7 +127,7 @@ async fn graph_of_records(visit: &Visit, answers: &Answers) -> Markup {
 }
 
 /// Shows what is wrong with the cluster, and says what was not checked.
-fn diagnosis_of(visit: &Visit, overview: &Overview, depth: Depth, is_cluster_hidden: bool) -> Markup {
+fn diagnosis_of(visit: &Visit, overview: &Overview, depth: Depth, is_cluster_hidden: bool) -> Html {
     let circumstances = Circumstances {
         // The commands that the findings suggest get this flag.
         connection: Vec::from_iter(
@@ -188,7 +188,7 @@ fn at_least((count, is_whole): (Option<usize>, bool)) -> Option<String> {
     Some(format!("{sign}{}", text::number(count?)))
 }
 
-fn figures(overview: &Overview, [groups, lagging]: [Option<String>; 2]) -> Markup {
+fn figures(overview: &Overview, [groups, lagging]: [Option<String>; 2]) -> Html {
     let running = overview
         .brokers
         .values()
@@ -247,7 +247,7 @@ fn running_broker(overview: &Overview) -> Option<String> {
     Some(running.next()?.node.as_ref()?.address.to_string())
 }
 
-fn first_steps(visit: &Visit, overview: &Overview) -> Markup {
+fn first_steps(visit: &Visit, overview: &Overview) -> Html {
     let address = running_broker(overview);
     let advice = html! {
         p { "Clients reach this cluster at " code { (text::or_unknown(address)) } ". Topics appear here when they are created." }
@@ -257,7 +257,7 @@ fn first_steps(visit: &Visit, overview: &Overview) -> Markup {
 }
 
 /// A partition that is only being reassigned is not listed.
-fn partitions_in_trouble(visit: &Visit, overview: &Overview) -> Markup {
+fn partitions_in_trouble(visit: &Visit, overview: &Overview) -> Html {
     let all = overview
         .partitions
         .iter()
@@ -305,7 +305,7 @@ fn partitions_in_trouble(visit: &Visit, overview: &Overview) -> Markup {
     }
 }
 
-fn quorum(visit: &Visit, voters: &[Voter]) -> Markup {
+fn quorum(visit: &Visit, voters: &[Voter]) -> Html {
     let state = |voter: &Voter| match (voter.is_leader, voter.is_silent()) {
         (true, _) => (Tone::Good, "leader"),
         (_, true) => (Tone::Bad, "silent"),
@@ -363,7 +363,7 @@ fn lagging_groups(overview: &Overview) -> Vec<(&GroupLag, Progress)> {
 }
 
 /// `lags` come with the largest first.
-fn most_lag(visit: &Visit, lags: &[(&GroupLag, Progress)]) -> Markup {
+fn most_lag(visit: &Visit, lags: &[(&GroupLag, Progress)]) -> Html {
     let keys =
         |(group, _): &(&GroupLag, Progress)| sort_keys![&group.group_id, &group.state, lag::records(group)];
     let row = |(group, progress): &(&GroupLag, Progress)| {

@@ -1,6 +1,6 @@
 //! The form for one config, the preview of its effect, and the change.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::subject::{FOR_ALL, NamedConfig, SCOPE};
 use super::{entries_of, link, need, source, values};
@@ -196,7 +196,7 @@ fn refusal_of(config: &NamedConfig<'_>, error: &ClusterError) -> Problem {
     }
 }
 
-async fn affected_brokers(config: &NamedConfig<'_>) -> Markup {
+async fn affected_brokers(config: &NamedConfig<'_>) -> Html {
     if !config.is_for_all_brokers() {
         return html! { "broker " (config.resource.name) " only" };
     }

@@ -10,7 +10,7 @@ mod change;
 mod subject;
 pub(super) mod values;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::Route;
 use super::refusal::{ExplainDenial, Need};
@@ -66,11 +66,7 @@ async fn entries_of(visit: &Visit, resource: &ConfigResource) -> ConsoleResult<V
 ///
 /// With no `prefixes`, all keys are listed. A group's page gives those of its type, such as `share.`, and
 /// gets the keys that begin so, and also any other key that is set for this very group.
-pub(super) async fn list(
-    visit: &Visit,
-    resource: &ConfigResource,
-    prefixes: &[&str],
-) -> ConsoleResult<Markup> {
+pub(super) async fn list(visit: &Visit, resource: &ConfigResource, prefixes: &[&str]) -> ConsoleResult<Html> {
     let listing = Listing::of(&visit.here, &visit.query);
     let mut entries = entries_of(visit, resource).await?;
     let is_wanted = |entry: &ConfigEntry| {
@@ -119,7 +115,7 @@ fn sort_keys(entry: &ConfigEntry) -> [Key; 4] {
     sort_keys![entry.name.as_str(), by_value, rank(entry), Key::NOT_SORTABLE]
 }
 
-fn row(visit: &Visit, resource: &ConfigResource, entry: &ConfigEntry) -> Markup {
+fn row(visit: &Visit, resource: &ConfigResource, entry: &ConfigEntry) -> Html {
     // Brokers call a key with a listener's prefix read-only even if it can change.
     let is_changeable = !entry.read_only || changeable_for_listener(&entry.name).is_some();
     html! {
@@ -144,7 +140,7 @@ fn rank(entry: &ConfigEntry) -> usize {
     position.unwrap_or(SOURCES.len())
 }
 
-fn source(code: i8) -> Markup {
+fn source(code: i8) -> Html {
     match SOURCES.iter().find(|(source, _)| *source as i8 == code) {
         Some((ConfigSource::DefaultConfig, name)) => html! { span.muted { (name) } },
         Some((_, name)) => widgets::badge(Tone::Plain, name),

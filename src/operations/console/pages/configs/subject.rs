@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{SEARCH, link, values};
 use crate::link::Link;
@@ -113,7 +113,7 @@ impl<'a> NamedConfig<'a> {
     }
 
     /// The value that the target has now. That of all brokers may be hidden by this broker's own.
-    pub(super) async fn value_now(&self, entry: &ConfigEntry) -> Markup {
+    pub(super) async fn value_now(&self, entry: &ConfigEntry) -> Html {
         if self.is_for_all_brokers() && entry.config_source == self.own_source as i8 {
             return self.value_without(entry, &[self.own_source]).await.0;
         }
@@ -122,7 +122,7 @@ impl<'a> NamedConfig<'a> {
 
     /// The value that holds once the config is deleted from the target: as it is shown, and as text if it is
     /// known and the same on all brokers.
-    pub(super) async fn default_value(&self, entry: &ConfigEntry) -> (Markup, Option<String>) {
+    pub(super) async fn default_value(&self, entry: &ConfigEntry) -> (Html, Option<String>) {
         let both = [self.own_source, ConfigSource::DynamicDefaultBrokerConfig];
         let sources = if self.is_for_all_brokers() {
             &both[..]
@@ -135,7 +135,7 @@ impl<'a> NamedConfig<'a> {
     }
 
     /// The synonyms are the places that give this config a value, in the order of their precedence.
-    async fn value_without(&self, entry: &ConfigEntry, sources: &[ConfigSource]) -> (Markup, Option<String>) {
+    async fn value_without(&self, entry: &ConfigEntry, sources: &[ConfigSource]) -> (Html, Option<String>) {
         let next = entry.synonyms.iter().find(|synonym| {
             synonym.name.as_str() != self.key || !sources.iter().any(|source| *source as i8 == synonym.source)
         });
@@ -148,7 +148,7 @@ impl<'a> NamedConfig<'a> {
         }
     }
 
-    fn inherited(&self, synonym: &str, value: Option<&str>, is_sensitive: bool) -> (Markup, Option<String>) {
+    fn inherited(&self, synonym: &str, value: Option<&str>, is_sensitive: bool) -> (Html, Option<String>) {
         let value = value.map(|value| values::of_synonym(self.key, synonym, value));
         let shown = html! {
             (values::shown(self.key, value.as_deref(), is_sensitive))
@@ -158,7 +158,7 @@ impl<'a> NamedConfig<'a> {
     }
 
     /// A topic's synonyms lack a broker's default in a larger unit, such as `log.retention.hours`.
-    async fn default_of_topics(&self) -> (Markup, Option<String>) {
+    async fn default_of_topics(&self) -> (Html, Option<String>) {
         let definition = ConfigDefinition::topic().get(self.key);
         let built_in = values::shown(self.key, definition.and_then(|it| it.default), false);
         let synonyms = topic_synonyms(self.key);
@@ -219,7 +219,7 @@ impl<'a> NamedConfig<'a> {
         link(self.visit, path, &self.resource, self.key).with_all(self.visit.query.pair(SCOPE))
     }
 
-    pub(super) fn page(&self, content: Markup) -> Page {
+    pub(super) fn page(&self, content: Html) -> Page {
         let body = html! { .card.narrow { .padded { (content) } } };
         let (path, name) = match self.resource.resource_type {
             ConfigResourceType::Topic => ("topics", "Topics"),

@@ -1,6 +1,6 @@
 //! Shows the value of a config in words, and reads it as it is shown. Pure.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::fields;
 use crate::reply::{ConsoleResult, Problem};
@@ -62,7 +62,7 @@ fn in_words(key: &str, number: i64) -> Option<String> {
     }
 }
 
-pub(super) fn shown(key: &str, value: Option<&str>, is_sensitive: bool) -> Markup {
+pub(super) fn shown(key: &str, value: Option<&str>, is_sensitive: bool) -> Html {
     html! {
         @if is_sensitive {
             em.muted { "secret" }

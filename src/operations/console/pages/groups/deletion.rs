@@ -3,7 +3,7 @@
 //! To notice a change, the preview's form carries a `fingerprint` in the hidden field `seen`. It is a hash of
 //! the offsets that are to go, whose topics a closure selects.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::group::Group;
 use super::{link, outsiders, page_under, reading, topic_link};
@@ -32,7 +32,7 @@ fn partitions_with_offsets(group: &Group, topic: Option<&str>) -> Vec<TopicParti
 }
 
 /// Warns of what the deletion does, and lists the offsets that go.
-fn losses(visit: &Visit, group: &Group, partitions: &[TopicPartition]) -> Markup {
+fn losses(visit: &Visit, group: &Group, partitions: &[TopicPartition]) -> Html {
     let setting = if group.kind == Kind::Share {
         "share.auto.offset.reset"
     } else {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::group::Group;
 use super::in_flight::Flights;
@@ -28,13 +28,13 @@ use kavka_shell::units::listed;
 use kavka_tools::groups::Kind;
 
 /// The group's page with the tab `tab` open, whose content is refreshed every five seconds.
-pub(super) fn live_tab(visit: &Visit, group: &Group, tab: &str, content: Markup) -> Reply {
+pub(super) fn live_tab(visit: &Visit, group: &Group, tab: &str, content: Html) -> Reply {
     page(visit, group, tab, widgets::live("group", content))
         .refreshed_every(5)
         .into()
 }
 
-fn page(visit: &Visit, group: &Group, tab: &str, content: Markup) -> Page {
+fn page(visit: &Visit, group: &Group, tab: &str, content: Html) -> Page {
     let id = &group.id;
     let mut tabs = vec![
         (Link::group(id), "Partitions"),
@@ -113,7 +113,7 @@ pub(super) async fn partitions(visit: &Visit) -> ConsoleResult {
 }
 
 /// The number of records that a share group has in flight. Other groups have no such figure.
-async fn in_flight(visit: &Visit, group: &Group) -> Option<Markup> {
+async fn in_flight(visit: &Visit, group: &Group) -> Option<Html> {
     if group.kind != Kind::Share {
         return None;
     }
@@ -145,7 +145,7 @@ fn sample_pace(visit: &Visit, group: &GroupLag) -> Option<Pace> {
     pace::of(&written, &read)
 }
 
-fn figures(group: &Group, lag: &GroupLag, partitions: usize, progress: Progress) -> Markup {
+fn figures(group: &Group, lag: &GroupLag, partitions: usize, progress: Progress) -> Html {
     let description = group.description.as_ref().ok();
     let assignor = description
         .map(|description| &description.assignor)
@@ -177,7 +177,7 @@ fn figures(group: &Group, lag: &GroupLag, partitions: usize, progress: Progress)
 }
 
 /// A sum that lacks a dead broker's partitions would look like progress, so it is not drawn.
-fn sample_and_draw_lag(visit: &Visit, group: &GroupLag) -> Markup {
+fn sample_and_draw_lag(visit: &Visit, group: &GroupLag) -> Html {
     let points = match lag::records(group) {
         Some(records) if group.partitions_without_end == 0 => {
             Some(visit.sample(&format!("lag of the group {}", group.group_id), records as f64))
@@ -246,7 +246,7 @@ pub(super) async fn members(visit: &Visit) -> ConsoleResult {
     Ok(live_tab(visit, &group, "Members", content))
 }
 
-fn assignment(member: &GroupMember) -> Markup {
+fn assignment(member: &GroupMember) -> Html {
     let mut topics = BTreeMap::<&str, Vec<i32>>::new();
     for assigned in &member.assignment {
         topics

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::link::Link;
 use crate::pages::lag::{self, Outside};
@@ -21,7 +21,7 @@ pub(super) async fn transaction_notice(
     visit: &Visit,
     metadata: &Metadata,
     held_back: &BTreeMap<TopicPartition, HeldBack>,
-) -> Markup {
+) -> Html {
     let mut reached = held_back.iter().filter(|(_, held)| held.is_reached);
     let Some((partition, held)) = reached.next() else {
         return html! {};
@@ -58,7 +58,7 @@ pub(super) async fn transaction_notice(
     )
 }
 
-pub(super) async fn uncommitted_notice(visit: &Visit, metadata: &Metadata, group: &GroupLag) -> Markup {
+pub(super) async fn uncommitted_notice(visit: &Visit, metadata: &Metadata, group: &GroupLag) -> Html {
     if group.uncommitted.is_empty() {
         return html! {};
     }
@@ -91,7 +91,7 @@ pub(super) async fn uncommitted_notice(visit: &Visit, metadata: &Metadata, group
     )
 }
 
-pub(super) fn outside_notice(group: &GroupLag) -> Markup {
+pub(super) fn outside_notice(group: &GroupLag) -> Html {
     let (outside, is_share) = (Outside::of(&group.positions), group.is_share_group);
     html! {
         @if outside.before_start + outside.beyond_end > 0 {

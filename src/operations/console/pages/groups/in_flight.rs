@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::group::Group;
 use super::{detail, link, reading, topic_link};
@@ -59,7 +59,7 @@ impl Flights {
     }
 
     /// The number of records, as a link to their list.
-    pub(super) fn figure(&self, group: &Group) -> Markup {
+    pub(super) fn figure(&self, group: &Group) -> Html {
         // A leader forgets the records of a group without members, though some may wait for their redelivery.
         // So a count of 0 can be trusted only while the group has members.
         let is_known = self.has_answers && (self.records > 0 || !group.members().is_empty());
@@ -142,7 +142,7 @@ enum RangeHolder<'a> {
     Unknown,
 }
 
-fn table(visit: &Visit, group: &Group, ranges: &[RangeInFlight]) -> Markup {
+fn table(visit: &Visit, group: &Group, ranges: &[RangeInFlight]) -> Html {
     let columns = [
         TableColumn::text("Topic"),
         TableColumn::number("Partition"),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::reading::{self, Measured, kind_of};
 use super::topic_link;
@@ -71,7 +71,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
 }
 
 /// A menu of the states of all types of groups.
-fn state_filter(chosen: Option<&str>) -> Markup {
+fn state_filter(chosen: Option<&str>) -> Html {
     let states: BTreeSet<&str> = reading::KINDS
         .iter()
         .flat_map(|kind| kind.states())
@@ -129,7 +129,7 @@ async fn summaries(visit: &Visit, listed: &[ListedGroup]) -> Vec<Summary> {
     summaries.map(Option::unwrap_or_default).collect()
 }
 
-async fn table(visit: &Visit, listed: Vec<ListedGroup>) -> Markup {
+async fn table(visit: &Visit, listed: Vec<ListedGroup>) -> Html {
     let columns = [
         TableColumn::text("Group"),
         TableColumn::number("Lag").measured_on_demand(),
@@ -159,7 +159,7 @@ async fn table(visit: &Visit, listed: Vec<ListedGroup>) -> Markup {
     .await
 }
 
-fn row(listed: &ListedGroup, summary: &Summary) -> Markup {
+fn row(listed: &ListedGroup, summary: &Summary) -> Html {
     let Summary { topics, lag, .. } = summary;
     html! {
         tr {

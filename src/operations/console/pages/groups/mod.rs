@@ -28,7 +28,7 @@ pub(super) mod reading;
 mod reset;
 mod reset_plan;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::Route;
 use crate::link::Link;
@@ -67,12 +67,12 @@ fn link(path: &'static str, id: &str) -> Link {
     Link::to(path).with("id", id)
 }
 
-fn page_under(id: &str, title: &str, body: Markup) -> Page {
+fn page_under(id: &str, title: &str, body: Html) -> Page {
     Page::new(title, body)
         .under(Link::to("groups"), "Groups")
         .under(Link::group(id), id)
 }
 
-fn topic_link(topic: &str) -> Markup {
+fn topic_link(topic: &str) -> Html {
     html! { a href=(Link::topic(topic)) { (text::name(topic)) } }
 }

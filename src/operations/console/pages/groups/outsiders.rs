@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::group::Group;
@@ -20,7 +20,7 @@ const WATCH_TIME: Duration = Duration::from_secs(6);
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// For a preview. A group gets its protocol type from its first member.
-pub(super) fn warning(group: &Group) -> Markup {
+pub(super) fn warning(group: &Group) -> Html {
     let has_had_no_member = group
         .description
         .as_ref()

@@ -1,6 +1,6 @@
 //! How fast a group's partitions are written and read, and when the group will have caught up. Pure.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::history::Point;
 use crate::view::text;
@@ -79,7 +79,7 @@ pub(super) fn figures(
     pace: Option<Pace>,
     group: &GroupLag,
     progress: Progress,
-) -> Vec<(&'static str, Markup, Markup)> {
+) -> Vec<(&'static str, Html, Html)> {
     // A sum that lacks partitions that could not be read allows no outlook.
     let is_whole = !group.is_partial && group.partitions_without_end == 0 && !group.positions.is_empty();
     let remark = match pace {

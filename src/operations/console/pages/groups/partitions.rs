@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::group::Group;
 use super::reading::span_in;
@@ -146,7 +146,7 @@ pub(super) async fn table(
     partitions: &[TopicPartition],
     logs: &ClusterResult<Logs>,
     held_back: &BTreeMap<TopicPartition, HeldBack>,
-) -> Markup {
+) -> Html {
     let offset_column = match group.kind {
         Kind::Share => TableColumn::number("Start offset"),
         _ => TableColumn::number("Committed"),
@@ -193,7 +193,7 @@ pub(super) async fn table(
     }
 }
 
-fn row(row: &Row<'_>, next: &NextRecord, now_ms: i64) -> Markup {
+fn row(row: &Row<'_>, next: &NextRecord, now_ms: i64) -> Html {
     let span = row.span.as_ref();
     html! {
         tr {
@@ -220,7 +220,7 @@ fn row(row: &Row<'_>, next: &NextRecord, now_ms: i64) -> Markup {
 
 /// The offset as a link to the record that the group reads next, or to the newest records if none is left to
 /// read. If the log is empty or not known, the offset is no link.
-fn linked_offset(row: &Row<'_>, offset: i64, next: &NextRecord) -> Markup {
+fn linked_offset(row: &Row<'_>, offset: i64, next: &NextRecord) -> Html {
     let (topic, index) = (&*row.partition.topic, row.partition.partition);
     let has_records = row.span.as_ref().is_some_and(|span| !span.is_empty());
     let unread = if has_records { row.unread() } else { None };
@@ -236,13 +236,13 @@ fn linked_offset(row: &Row<'_>, offset: i64, next: &NextRecord) -> Markup {
     }
 }
 
-fn transaction_badge(held: &HeldBack) -> Markup {
+fn transaction_badge(held: &HeldBack) -> Html {
     let count = text::number(lag::length(&held.offsets));
     html! { (widgets::badge(Tone::Plain, format!("{count} behind an open transaction"))) " " }
 }
 
 /// A warning if the offset lies before the log's start or beyond its end, and else nothing.
-fn outside_badge(row: &Row<'_>, offset: i64) -> Markup {
+fn outside_badge(row: &Row<'_>, offset: i64) -> Html {
     let position = row
         .span
         .as_ref()
@@ -250,11 +250,11 @@ fn outside_badge(row: &Row<'_>, offset: i64) -> Markup {
     Outside::of(position.as_slice()).badge()
 }
 
-fn unknown_because(problem: impl Into<Problem>) -> Markup {
+fn unknown_because(problem: impl Into<Problem>) -> Html {
     html! { span.muted title=(text::printable(&problem.into().message)) { "unknown" } }
 }
 
-fn age(next: &NextRecord, now_ms: i64) -> Markup {
+fn age(next: &NextRecord, now_ms: i64) -> Html {
     html! {
         @match next {
             NextRecord::None => "0 s",
@@ -269,7 +269,7 @@ fn age(next: &NextRecord, now_ms: i64) -> Markup {
     }
 }
 
-fn owners(owners: &[&GroupMember]) -> Markup {
+fn owners(owners: &[&GroupMember]) -> Html {
     html! {
         @for member in owners.iter().take(OWNERS_SHOWN_MAX) {
             div title=(text::printable(&member.member_id)) {
@@ -284,6 +284,6 @@ fn owners(owners: &[&GroupMember]) -> Markup {
 }
 
 /// A broker reports a member's host with a slash in front.
-pub(super) fn host(member: &GroupMember) -> Markup {
+pub(super) fn host(member: &GroupMember) -> Html {
     text::name(member.host.trim_start_matches('/'))
 }

@@ -3,7 +3,7 @@
 //! `form` asks for a target, `preview` shows the new offsets, and `commit` commits exactly those. It refuses
 //! if the group's offsets have changed since the preview.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::group::Group;
 use super::reset_plan::{self, ResetPlan, Row};
@@ -134,7 +134,7 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     Ok(page_under(&group.id, "Reset these offsets?", body).into())
 }
 
-fn in_words(plan: &ResetPlan) -> Markup {
+fn in_words(plan: &ResetPlan) -> Html {
     let topics = confirmation::topics_of(plan.rows.iter().map(|row| &row.partition));
     html! {
         p {
@@ -155,7 +155,7 @@ fn in_words(plan: &ResetPlan) -> Markup {
     }
 }
 
-fn totals(rows: &[Row]) -> Markup {
+fn totals(rows: &[Row]) -> Html {
     let (mut skipped, mut read_again) = (0_i128, 0_i128);
     for distance in rows.iter().map(Row::distance) {
         if distance > 0 {
@@ -186,7 +186,7 @@ fn totals(rows: &[Row]) -> Markup {
     ])
 }
 
-fn row(row: &Row) -> Markup {
+fn row(row: &Row) -> Html {
     html! {
         tr {
             td.wide { (topic_link(&row.partition.topic)) }

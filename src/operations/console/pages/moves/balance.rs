@@ -4,7 +4,7 @@
 use std::slice;
 use std::time::{Duration, Instant};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{brokers, page, partition_link, reports};
 use crate::link::Link;
@@ -128,7 +128,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     Ok(page("Balance", body).into())
 }
 
-fn command(visit: &Visit) -> Markup {
+fn command(visit: &Visit) -> Html {
     let server = visit
         .cluster
         .settings()
@@ -153,7 +153,7 @@ fn command(visit: &Visit) -> Markup {
     )
 }
 
-fn before_and_after([before, after]: [String; 2]) -> Markup {
+fn before_and_after([before, after]: [String; 2]) -> Html {
     html! {
         td.number {
             @if before == after { (before) } @else { span.muted { (before) " → " } strong { (after) } }
@@ -166,7 +166,7 @@ fn percent(percent: Option<u64>) -> String {
 }
 
 /// A table of the disks, with their data now and afterwards. Its columns sort by the values afterwards.
-fn disks(visit: &Visit, layout: &Layout, plan: &Plan) -> Markup {
+fn disks(visit: &Visit, layout: &Layout, plan: &Plan) -> Html {
     let mut disks = report::changed_disks(layout, plan);
     let columns = [
         TableColumn::text("Broker"),
@@ -197,7 +197,7 @@ fn disks(visit: &Visit, layout: &Layout, plan: &Plan) -> Markup {
 }
 
 /// A table of the brokers, with their loads now and afterwards. Its columns sort by the values afterwards.
-fn loads(visit: &Visit, layout: &Layout, plan: &Plan) -> Markup {
+fn loads(visit: &Visit, layout: &Layout, plan: &Plan) -> Html {
     let change = |loads: &[Load; 2], show: fn(Load) -> String| before_and_after(loads.map(show));
     let columns = [
         TableColumn::text("Broker"),
@@ -238,7 +238,7 @@ fn loads(visit: &Visit, layout: &Layout, plan: &Plan) -> Markup {
     table.around(rows)
 }
 
-fn moves(visit: &Visit, plan: &Plan) -> Markup {
+fn moves(visit: &Visit, plan: &Plan) -> Html {
     // A `Change` has all that happens to one partition, and each `Move` of one of its replicas gets a row.
     // A row without a `Move` only reorders the replicas, for another preferred leader.
     let mut all: Vec<(&Change, Option<&Move>)> = report::moves(plan)

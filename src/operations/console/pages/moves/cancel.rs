@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{HOW_TO_STOP_HEALING, brokers, ends_of, moves_of_healer, partition_link};
 use crate::link::Link;
@@ -73,7 +73,7 @@ fn about_leaders(metadata: &Metadata, moves: &Moves) -> Option<String> {
     })
 }
 
-fn table(visit: &Visit, moves: &Moves, metadata: &Metadata) -> Markup {
+fn table(visit: &Visit, moves: &Moves, metadata: &Metadata) -> Html {
     let columns = [
         TableColumn::text("Partition"),
         TableColumn::text("Leader now"),

@@ -16,7 +16,7 @@ mod throttles;
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::Route;
 use crate::link::Link;
@@ -40,7 +40,7 @@ pub(super) const ROUTES: &[Route] = &[
     Route::changes("leaders", Moves, |visit| Box::pin(elections::elect(visit))),
 ];
 
-fn page(tab: &str, body: Markup) -> Page {
+fn page(tab: &str, body: Html) -> Page {
     let tabs = [
         ("moves", "Running"),
         ("balance", "Balance"),
@@ -66,12 +66,12 @@ async fn moves_of_healer(visit: &Visit) -> BTreeSet<TopicPartition> {
 const HOW_TO_STOP_HEALING: &str = "The console does not cancel the moves of self-healing, which would start them \
     again. Set kavka.self.healing to off for all brokers, and it cancels them where that is safe.";
 
-fn partition_link(partition: &TopicPartition) -> Markup {
+fn partition_link(partition: &TopicPartition) -> Html {
     html! { a href=(Link::topic(&partition.topic)) { (text::name(&partition.to_string())) } }
 }
 
 /// Links to these brokers, none of which is marked as in trouble.
-fn brokers(ids: &[i32]) -> Markup {
+fn brokers(ids: &[i32]) -> Html {
     widgets::brokers(ids, |_| false)
 }
 

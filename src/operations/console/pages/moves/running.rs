@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::throttles::Throttles;
 use super::{HOW_TO_STOP_HEALING, brokers, ends_of, moves_of_healer, page, partition_link};
@@ -106,7 +106,7 @@ impl<'a> Progress<'a> {
         }
     }
 
-    fn pace(&self, partition: &TopicPartition, new_replica: i32) -> Markup {
+    fn pace(&self, partition: &TopicPartition, new_replica: i32) -> Html {
         html! {
             @if let Some(pace) = self.paces.get(&copy_key(partition, new_replica)) {
                 @let rate = text::bytes(pace.bytes_per_second as u64);
@@ -250,7 +250,7 @@ fn row(
     reassignment: &Reassignment,
     known: &Progress<'_>,
     is_down: impl Fn(i32) -> bool,
-) -> Markup {
+) -> Html {
     let stored = known.stored;
     // These are the replicas before the reassignment and after it.
     let [from, to] = ends_of(reassignment);
@@ -287,12 +287,12 @@ fn row(
     }
 }
 
-fn progress(copied: u64, whole: u64) -> Markup {
+fn progress(copied: u64, whole: u64) -> Html {
     let label = format!("{} of {}", text::bytes(copied), text::bytes(whole));
     widgets::meter(Tone::Plain, share(copied, whole), label)
 }
 
-fn directory_copies(visit: &Visit, stored: &DescribedReplicas<'_>) -> Markup {
+fn directory_copies(visit: &Visit, stored: &DescribedReplicas<'_>) -> Html {
     let mut copies = Vec::from_iter(&stored.future);
     let columns = [
         TableColumn::text("Partition"),

@@ -3,7 +3,7 @@
 //! A broker's rate holds only for the replicas that their topic lists, and all of those share it. Both the
 //! leader and the new replica can be throttled.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::pages::confirmation;
 use crate::view::text;
@@ -69,7 +69,7 @@ impl Throttles {
         Some(sending.min(receiving))
     }
 
-    pub(super) fn shown(&self, partition: &TopicPartition, new_replica: i32) -> Markup {
+    pub(super) fn shown(&self, partition: &TopicPartition, new_replica: i32) -> Html {
         html! {
             @match self.rate(partition, new_replica) {
                 None => "throttle unknown",

@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::choice::{AFTER, BEFORE, Choice, Cursor, Origin, PARTITIONS_MAX, block_name};
 use super::controls::controls;
@@ -83,7 +83,7 @@ fn goes_up(choice: &Choice) -> bool {
 
 /// The rows that this step has found, below the warnings about what was not read and the search's progress.
 /// `#gaps-since` starts empty: the script fills it with the warnings of `follow`.
-fn list(visit: &Visit, topic: &NamedTopic<'_>, choice: &Choice, found: &Found) -> Markup {
+fn list(visit: &Visit, topic: &NamedTopic<'_>, choice: &Choice, found: &Found) -> Html {
     let first_page = first_page_at("records", &visit.here);
     let partition_count = topic.metadata.partitions.len();
     let next_step = found.next_step(choice, &first_page, partition_count);
@@ -131,7 +131,7 @@ fn list(visit: &Visit, topic: &NamedTopic<'_>, choice: &Choice, found: &Found) -
     }
 }
 
-fn table(visit: &Visit, topic: &NamedTopic<'_>, choice: &Choice, found: &Found, first_page: &Link) -> Markup {
+fn table(visit: &Visit, topic: &NamedTopic<'_>, choice: &Choice, found: &Found, first_page: &Link) -> Html {
     let is_upwards = goes_up(choice);
     let mut rows = Vec::from_iter(found.search.rows());
     if is_upwards {
@@ -153,7 +153,7 @@ fn table(visit: &Visit, topic: &NamedTopic<'_>, choice: &Choice, found: &Found, 
 
 /// The links and the button beside the list's title. Following goes on from where this page's search `began`,
 /// which are the ends of the logs.
-fn aside(visit: &Visit, topic: &NamedTopic<'_>, choice: &Choice, found: &Found) -> Markup {
+fn aside(visit: &Visit, topic: &NamedTopic<'_>, choice: &Choice, found: &Found) -> Html {
     let is_newest_first = choice.origin == Origin::Newest;
     let export = |kind| first_page_at("records-export", &visit.here).with("as", kind);
     html! {
@@ -170,7 +170,7 @@ fn aside(visit: &Visit, topic: &NamedTopic<'_>, choice: &Choice, found: &Found) 
 }
 
 /// The link onward continues in the direction of the search, and the link backward leads the other way.
-fn pager(choice: &Choice, found: &Found, first_page: &Link, has_next_step: bool) -> Markup {
+fn pager(choice: &Choice, found: &Found, first_page: &Link, has_next_step: bool) -> Html {
     let total = found.so_far(choice);
     let (backward_label, onward_label) = match choice.direction {
         Direction::Older => ("Newer", "Older"),
@@ -204,7 +204,7 @@ fn pager(choice: &Choice, found: &Found, first_page: &Link, has_next_step: bool)
     }
 }
 
-fn progress(choice: &Choice, found: &Found, partition_count: usize, next_step: &Link) -> Markup {
+fn progress(choice: &Choice, found: &Found, partition_count: usize, next_step: &Link) -> Html {
     let total = found.so_far(choice);
     let mut left = found.search.offsets_left() as f64;
     // The blocks that are still to come are taken to be as large as those so far.
@@ -237,7 +237,7 @@ fn named(partitions: &Range<usize>) -> String {
 }
 
 /// A link to the same search in further partitions, unless this page has all.
-fn other_partitions(topic: &NamedTopic<'_>, choice: &Choice, first_page: &Link) -> Option<Markup> {
+fn other_partitions(topic: &NamedTopic<'_>, choice: &Choice, first_page: &Link) -> Option<Html> {
     let next = choice.other_partitions(topic.metadata.partitions.len())?;
     let link = match next.start {
         0 => first_page.clone().without("partition"),
@@ -247,7 +247,7 @@ fn other_partitions(topic: &NamedTopic<'_>, choice: &Choice, first_page: &Link) 
 }
 
 /// Tells how the filters that were given have been applied, since that may be why nothing was found.
-fn filters_as_understood(visit: &Visit, choice: &Choice) -> Markup {
+fn filters_as_understood(visit: &Visit, choice: &Choice) -> Html {
     html! {
         @if let Origin::Time(since_ms) = choice.origin {
             " Only records from " (text::time(since_ms)) " UTC on count."
@@ -269,8 +269,8 @@ fn nothing(
     found: &Found,
     read: &Range<usize>,
     partition_count: usize,
-    elsewhere: Option<&Markup>,
-) -> Markup {
+    elsewhere: Option<&Html>,
+) -> Html {
     let total = found.so_far(choice);
     let has_unread_offsets = found.was_stopped || total.gaps > 0 || found.search.offsets_left() > 0;
     let began_within = total.has(SoFar::BEGAN_WITHIN);

@@ -1,6 +1,6 @@
 //! The form above the list of records.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::choice::{FORMATS, PARTITIONS_MAX, block_name, formats_of};
 use crate::link::Link;
@@ -17,7 +17,7 @@ const ORIGINS: [(&str, &str); 4] = [
 ];
 const ISOLATIONS: [(&str, &str); 2] = [("all", "All records"), ("committed", "Committed only")];
 
-pub(super) fn controls(visit: &Visit, topic: &NamedTopic<'_>) -> Markup {
+pub(super) fn controls(visit: &Visit, topic: &NamedTopic<'_>) -> Html {
     let select = |label, name: &str, options: &[(&str, &str)]| {
         forms::field(label, None, forms::select(name, options, visit.query.text(name)))
     };
@@ -81,7 +81,7 @@ fn partition_names(count: usize, chosen: Option<&str>) -> Vec<String> {
 }
 
 /// The two menus of formats. `FORMATS` holds the names of their parameters in the URL.
-pub(super) fn format_fields(visit: &Visit) -> Markup {
+pub(super) fn format_fields(visit: &Visit) -> Html {
     let options = Format::ALL.map(|(_, name, label)| (name, label));
     let fields = ["Key format", "Value format"].into_iter().zip(FORMATS);
     html! {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::choice::{AFTER, BEFORE, Choice, Cursor, Origin, block_name};
 use super::progress::{SO_FAR, SoFar};
@@ -248,7 +248,7 @@ impl Found {
         self.starts.iter().filter(|start| start.held_back > 0)
     }
 
-    fn open_transactions(&self) -> Markup {
+    fn open_transactions(&self) -> Html {
         let count = self.held_back().count();
         html! {
             @if count > 0 {
@@ -272,7 +272,7 @@ impl Found {
     }
 
     /// Says what could not be read.
-    pub(super) fn gaps(&self, choice: &Choice) -> Markup {
+    pub(super) fn gaps(&self, choice: &Choice) -> Html {
         let (failures, earlier) = (self.failures(), choice.so_far.gaps);
         let undecided = self.so_far(choice).undecided;
         let batches = &self.search.unread_batches;

@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use kavka_io::escapes::with_escapes;
 use kavka_schema_formats::SchemaType;
@@ -154,7 +154,7 @@ impl Payload {
     }
 
     /// A part of the text, with its matches marked.
-    fn piece(&self, range: Range<usize>) -> Markup {
+    fn piece(&self, range: Range<usize>) -> Html {
         let plain = |range: Range<usize>| spelled_out(self.text.get(range).unwrap_or_default().as_bytes());
         let marks = self
             .marks
@@ -170,14 +170,14 @@ impl Payload {
     }
 
     /// Returns the text from `position` to `end`, and moves `position` there.
-    fn take_until(&self, position: &mut usize, end: usize) -> Markup {
+    fn take_until(&self, position: &mut usize, end: usize) -> Html {
         let piece = self.piece(*position..end);
         *position = end;
         piece
     }
 
     /// Like `take_until` for the end of the token, which gets the colour of the CSS class.
-    fn take_token(&self, position: &mut usize, token: Token<'_>, class: &str) -> Markup {
+    fn take_token(&self, position: &mut usize, token: Token<'_>, class: &str) -> Html {
         let before = self.take_until(position, token.start);
         let inside = self.take_until(position, token.end());
         html! { (before) span.(class) { (inside) } }
@@ -194,7 +194,7 @@ impl Payload {
     /// piece begins at `position`, so the next piece that a caller writes includes the bracket. `shown`
     /// writes what is left at the end. The bracket thus lies outside the `span` that folds, and stays
     /// visible.
-    fn coloured(&self, tokens: &mut Tokens<'_>, position: &mut usize, level: usize) -> Markup {
+    fn coloured(&self, tokens: &mut Tokens<'_>, position: &mut usize, level: usize) -> Html {
         let may_fold = self.is_indented() && level < INDENT_LEVELS_MAX;
         let mut pieces = Vec::new();
         // The number of open brackets that got no button. Their closing brackets do not end this level.
@@ -250,7 +250,7 @@ fn label_of(decoded: &Decoded<'_>, is_unasked_hex: bool) -> Option<String> {
     }
 }
 
-pub(super) fn shown(payload: Option<&Payload>) -> Markup {
+pub(super) fn shown(payload: Option<&Payload>) -> Html {
     let Some(payload) = payload else {
         return html! { em.muted { "null" } };
     };

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::choice::{list_of, search_of};
 use super::reading::{catalog, decoder, fetch, off_thread};
@@ -82,7 +82,7 @@ async fn suggestion(visit: &Visit, topic: &str) -> Option<Typed> {
 }
 
 /// What the user must know before filling in the form.
-fn notices(typed: &Typed, original: Option<&Original>) -> Markup {
+fn notices(typed: &Typed, original: Option<&Original>) -> Html {
     html! {
         @if typed.parts[Part::Value as usize].format == UNCHOSEN {
             (widgets::notice(Tone::Warn, html! {
@@ -157,7 +157,7 @@ fn page(visit: &Visit, topic: &NamedTopic<'_>, typed: &Typed, original: Option<&
     topic.form_page(title, forms::post(visit, &action, fields))
 }
 
-fn encoding_fields(visit: &Visit, part: Part, typed: &TypedPart) -> Markup {
+fn encoding_fields(visit: &Visit, part: Part, typed: &TypedPart) -> Html {
     let formats = Format::ALL
         .into_iter()
         .filter(|(format, ..)| format.is_writable());

@@ -1,6 +1,6 @@
 //! A record, cut to what is shown, and its row in a list. Pure.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::choice::search_of;
 use super::payload::{Payload, shown};
@@ -121,7 +121,7 @@ impl Row {
             .with_all(search_of(query))
     }
 
-    pub(super) fn in_table(&self, topic: &str, query: &Fields) -> Markup {
+    pub(super) fn in_table(&self, topic: &str, query: &Fields) -> Html {
         let (link, [key, value]) = (self.link("record", topic, query), &self.parts);
         html! {
             tr.indented[value.as_ref().is_some_and(Payload::is_indented)].doubtful[self.doubt.is_some()] {
@@ -160,7 +160,7 @@ impl Row {
 
 /// The head of the table. A log can be read only forwards or backwards, so only the title of the time is a
 /// link that changes the order. `reversed` is that link.
-pub(super) fn titles(is_newest_first: bool, reversed: Option<Link>) -> Markup {
+pub(super) fn titles(is_newest_first: bool, reversed: Option<Link>) -> Html {
     html! {
         th.number scope="col" { "Offset" }
         th.number scope="col" { "Partition" }
@@ -180,7 +180,7 @@ pub(super) fn tone_of(doubt: TransactionDoubt) -> Tone {
 }
 
 /// Says how a payload was decoded, or why it could not be.
-pub(super) fn remark(payload: Option<&Payload>) -> Markup {
+pub(super) fn remark(payload: Option<&Payload>) -> Html {
     html! {
         @if let Some(label) = payload.and_then(|it| it.label.as_ref()) { " " small.form { (text::name(label)) } }
         @if let Some(problem) = payload.and_then(|it| it.problem.as_ref()) { small.problem { (text::name(problem)) } }

@@ -1,6 +1,6 @@
 //! The page of one record, and the download of its exact bytes.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::choice::{is_format, list_of, query_of};
 use super::controls::format_fields;
@@ -114,7 +114,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
 }
 
 /// Loads this page again with other formats. All other parameters of the URL are kept as hidden fields.
-fn format_form(visit: &Visit) -> Markup {
+fn format_form(visit: &Visit) -> Html {
     html! {
         form.controls action=(Link::to("record")) {
             @for (name, value) in visit.here.query().iter().filter(|(name, _)| !is_format(name)) {
@@ -137,7 +137,7 @@ pub(super) fn meaning_of(doubt: TransactionDoubt) -> &'static str {
     }
 }
 
-fn card_of(title: &str, payload: Option<&Payload>, download: Link) -> Markup {
+fn card_of(title: &str, payload: Option<&Payload>, download: Link) -> Html {
     let is_cut = payload.is_some_and(|it| it.is_cut);
     let aside = html! {
         @if let Some(label) = payload.and_then(|it| it.label.as_ref()) { span { (text::name(label)) } }
@@ -154,7 +154,7 @@ fn card_of(title: &str, payload: Option<&Payload>, download: Link) -> Markup {
     widgets::card_with(title, aside, content)
 }
 
-fn headers_of(visit: &Visit, row: &Row, download: &Link) -> Markup {
+fn headers_of(visit: &Visit, row: &Row, download: &Link) -> Html {
     let columns = [
         TableColumn::text("Key"),
         TableColumn::text("Value"),
@@ -189,7 +189,7 @@ fn headers_of(visit: &Visit, row: &Row, download: &Link) -> Markup {
     )
 }
 
-fn download_link(payload: Option<&Payload>, link: Link) -> Markup {
+fn download_link(payload: Option<&Payload>, link: Link) -> Html {
     html! { @if let Some(it) = payload { a href=(link) { "Download " (text::bytes(it.size as u64)) } } }
 }
 

@@ -4,7 +4,7 @@
 //! fingerprint of the subject, the schema and the latest version. The second POST saves the schema if these
 //! still have that fingerprint, and otherwise checks it again.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{link, page_under, reasons, registry_of, texts};
 use crate::link::Link;
@@ -140,7 +140,7 @@ async fn save(
 }
 
 /// Shows the result of the check, and how the schema differs from the latest version.
-fn findings(verdict: &CompatibilityVerdict, latest: Option<&SubjectVersion>, schema: &SchemaText) -> Markup {
+fn findings(verdict: &CompatibilityVerdict, latest: Option<&SubjectVersion>, schema: &SchemaText) -> Html {
     let is_safe = verdict.warnings.is_empty();
     let (tone, news) = match latest {
         _ if !is_safe => (
@@ -174,7 +174,7 @@ fn findings(verdict: &CompatibilityVerdict, latest: Option<&SubjectVersion>, sch
 }
 
 /// `checked` is the fingerprint of a draft that may be saved.
-fn page(visit: &Visit, draft: &SchemaDraft, findings: Markup, checked: Option<u64>) -> Page {
+fn page(visit: &Visit, draft: &SchemaDraft, findings: Html, checked: Option<u64>) -> Page {
     let subject = visit.query.exact("subject");
     let (action, back) = match subject {
         Some(subject) => (link("schema-register", subject), link("schema", subject)),

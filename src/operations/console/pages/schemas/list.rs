@@ -1,7 +1,7 @@
 //! The list of subjects.
 
 use futures_util::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{link, registry_of};
 use crate::link::Link;
@@ -72,7 +72,7 @@ async fn latest_of(
     all
 }
 
-async fn table(visit: &Visit, registry: &RegistryClient, subjects: &[String]) -> Markup {
+async fn table(visit: &Visit, registry: &RegistryClient, subjects: &[String]) -> Html {
     let columns = [
         TableColumn::text("Subject"),
         TableColumn::text("Type").measured_on_demand(),

@@ -18,7 +18,7 @@ mod reasons;
 mod subject;
 mod texts;
 
-use maud::Markup;
+use maud::Html;
 
 use super::Route;
 use crate::gate::Browser;
@@ -77,7 +77,7 @@ fn link(path: &'static str, subject: &str) -> Link {
     Link::to(path).with("subject", subject)
 }
 
-fn page_under(subject: &str, title: &str, body: Markup) -> Page {
+fn page_under(subject: &str, title: &str, body: Html) -> Page {
     Page::new(title, body)
         .under(Link::to("schemas"), "Schemas")
         .under(link("schema", subject), subject)

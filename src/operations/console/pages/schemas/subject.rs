@@ -1,6 +1,6 @@
 //! One subject with its versions, and the difference between two of them.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{link, page_under, registry_of, texts};
 use crate::link::Link;
@@ -49,7 +49,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
 }
 
 /// A reference that names no context of the registry leads into the context of the subject that is shown.
-fn references(shown: &SubjectVersion) -> Markup {
+fn references(shown: &SubjectVersion) -> Html {
     html! {
         @for reference in shown.schema.references() {
             @let target = reference.subject_seen_from(&shown.subject);
@@ -65,7 +65,7 @@ fn references(shown: &SubjectVersion) -> Markup {
 }
 
 /// The newest comes first.
-fn version_table(visit: &Visit, subject: &str, versions: &[u32]) -> Markup {
+fn version_table(visit: &Visit, subject: &str, versions: &[u32]) -> Html {
     let mut pairs = Vec::new();
     let mut previous = None;
     for &version in versions {

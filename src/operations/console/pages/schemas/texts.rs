@@ -1,6 +1,6 @@
 //! A schema as indented text, and what differs between two. Pure.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::diff::{self, LineFate};
 use crate::pages::records::payload::{indented, spelled_out};
@@ -34,7 +34,7 @@ pub(super) fn reference_lines(schema: &SchemaText) -> String {
 }
 
 /// Shows the schema's text. `spelled_out` writes its invisible characters as escapes.
-pub(super) fn whole(schema: &SchemaText) -> Markup {
+pub(super) fn whole(schema: &SchemaText) -> Html {
     match readable(schema) {
         Some(text) => html! { pre { (spelled_out(text.as_bytes())) } },
         None => {
@@ -44,7 +44,7 @@ pub(super) fn whole(schema: &SchemaText) -> Markup {
 }
 
 /// The type and the references are compared too, as the first lines.
-pub(super) fn difference(old: &SchemaText, new: &SchemaText) -> Markup {
+pub(super) fn difference(old: &SchemaText, new: &SchemaText) -> Html {
     let compared = |schema: &SchemaText| {
         let text = readable(schema)?;
         Some(format!(

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::groups::{Readers, SEARCH_TIME_MAX};
 use super::measures::Measures;
@@ -126,7 +126,7 @@ pub(super) async fn deletion_preview(visit: &Visit) -> ConsoleResult {
     Ok(topic.form_page("Delete the topic", form).into())
 }
 
-fn names(readers: &Readers) -> Markup {
+fn names(readers: &Readers) -> Html {
     html! {
         @for (index, reader) in readers.found.iter().take(NAMED_GROUPS_MAX).enumerate() {
             @if index > 0 { ", " }

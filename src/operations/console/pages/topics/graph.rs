@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::measures::{Measures, offsets_at};
 use super::subject::NamedTopic;
@@ -25,7 +25,7 @@ const LOOK_UPS_MAX: usize = 2400;
 const REQUESTS_AT_ONCE: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) async fn card(visit: &Visit, topic: &NamedTopic<'_>, measures: &Measures) -> Markup {
+pub(super) async fn card(visit: &Visit, topic: &NamedTopic<'_>, measures: &Measures) -> Html {
     let shows_day = visit.query.text("span") == Some("day");
     let (title, span_ms) = match shows_day {
         true => ("Records in the last day", 24 * HOUR_MS),

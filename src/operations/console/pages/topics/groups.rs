@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::time::Instant;
 
 use super::subject::NamedTopic;
@@ -119,7 +119,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     Ok(topic.tab(visit, "Groups", body).into())
 }
 
-fn list(visit: &Visit, table: &Table<4>, topic: &NamedTopic<'_>, readers: &Readers) -> Markup {
+fn list(visit: &Visit, table: &Table<4>, topic: &NamedTopic<'_>, readers: &Readers) -> Html {
     let keys = |reader: &&Reader| {
         sort_keys![
             &reader.id,

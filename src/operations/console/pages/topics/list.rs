@@ -1,6 +1,6 @@
 //! The list of topics.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::measures::{self, Health, Measures, Total};
 use crate::link::Link;
@@ -96,7 +96,7 @@ async fn summaries(visit: &Visit, brokers: &[Node], topics: &[Row<'_>]) -> Vec<S
     }))
 }
 
-async fn table(visit: &Visit, brokers: &[Node], topics: Vec<Row<'_>>) -> Markup {
+async fn table(visit: &Visit, brokers: &[Node], topics: Vec<Row<'_>>) -> Html {
     let columns = [
         TableColumn::text("Topic"),
         TableColumn::text("Health").measured_on_demand(),
@@ -133,7 +133,7 @@ fn sort_keys((name, topic): &Row<'_>, summary: Option<&Summary>) -> [Key; 6] {
     ]
 }
 
-fn row((name, topic): &Row<'_>, summary: &Summary) -> Markup {
+fn row((name, topic): &Row<'_>, summary: &Summary) -> Html {
     html! {
         tr {
             td.wide {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use futures_util::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::view::table::Key;
 use crate::view::{Tone, text, widgets};
@@ -97,15 +97,15 @@ impl From<Total> for Key {
 }
 
 impl Total {
-    pub(super) fn number(self) -> Markup {
+    pub(super) fn number(self) -> Html {
         self.shown_as(text::number(self.sum))
     }
 
-    pub(super) fn bytes(self) -> Markup {
+    pub(super) fn bytes(self) -> Html {
         self.shown_as(text::bytes(self.sum.unsigned_abs()))
     }
 
-    fn shown_as(self, sum: String) -> Markup {
+    fn shown_as(self, sum: String) -> Html {
         match (self.known, self.unknown) {
             (_, 0) => html! { (sum) },
             (0, _) => text::unknown(),
@@ -124,7 +124,7 @@ pub(super) enum Health {
 }
 
 impl Health {
-    pub(super) fn badge(self) -> Markup {
+    pub(super) fn badge(self) -> Html {
         let (tone, count, state) = match self {
             Self::Offline(count) => (Tone::Bad, count, "offline"),
             Self::NotAnswering(count) => (Tone::Warn, count, "not answering"),
@@ -252,7 +252,7 @@ impl Measures {
 }
 
 /// During a move, partitions differ in their number of replicas.
-pub(super) fn replication_factor(partitions: &[Partition]) -> Markup {
+pub(super) fn replication_factor(partitions: &[Partition]) -> Html {
     let counts = BTreeSet::from_iter(partitions.iter().map(|partition| partition.replicas.len()));
     match (counts.first(), counts.last()) {
         (Some(least), Some(most)) => html! { (least) @if most != least { "–" (most) } },

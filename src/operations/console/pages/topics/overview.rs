@@ -2,7 +2,7 @@
 //!
 //! A `live` part of the page is replaced at each refresh.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::graph;
 use super::measures::{self, Measures};
@@ -80,7 +80,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     Ok(page.refreshed_every(REFRESH_SECONDS).into())
 }
 
-fn users_card(topic: &str, users: &[(&str, Markup)]) -> Markup {
+fn users_card(topic: &str, users: &[(&str, Html)]) -> Html {
     let links = html! {
         a href=(Link::to("clients").with("topic", topic)) { "All its clients" }
         a href=(Link::to("changes").with("topic", topic)) { "Who changed it" }
@@ -92,7 +92,7 @@ fn users_card(topic: &str, users: &[(&str, Markup)]) -> Markup {
     )
 }
 
-fn read_only_notice(topic: &str) -> Markup {
+fn read_only_notice(topic: &str) -> Html {
     let text = html! {
         strong { "This topic is read-only. " }
         @if topic == STATE_TOPIC {
@@ -105,7 +105,7 @@ fn read_only_notice(topic: &str) -> Markup {
     widgets::notice(Tone::Plain, text)
 }
 
-fn partitions(visit: &Visit, topic: &NamedTopic<'_>, measures: &Measures) -> Markup {
+fn partitions(visit: &Visit, topic: &NamedTopic<'_>, measures: &Measures) -> Html {
     let total_size = |id: &TopicPartition, partition: &Partition| measures.size(&[(id.clone(), partition)]);
     let keys = |(id, partition): &(TopicPartition, &Partition)| {
         // A span reaches from the first offset to the end. A partition that could not be read has none.

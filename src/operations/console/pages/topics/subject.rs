@@ -1,6 +1,6 @@
 //! The topic that a page's URL names, and the tabs and links that such pages share.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::link::Link;
 use crate::pages::refusal::{self, Need};
@@ -125,7 +125,7 @@ impl<'a> NamedTopic<'a> {
     }
 
     /// Says what else goes when records of this topic are deleted. Each sentence begins with a blank.
-    pub(super) async fn further_losses(&self, visit: &Visit) -> Markup {
+    pub(super) async fn further_losses(&self, visit: &Visit) -> Html {
         let switch = self.config(visit, "remote.storage.enable").await;
         let is_tiered = switch.map(|switch| switch == "true");
         html! {
@@ -136,7 +136,7 @@ impl<'a> NamedTopic<'a> {
     }
 
     /// Ties a form to this topic, as opposed to a later one of the same name.
-    pub(in crate::pages) fn id_field(&self) -> Markup {
+    pub(in crate::pages) fn id_field(&self) -> Html {
         html! { input type="hidden" name=(TOPIC_ID) value=(self.metadata.id.to_string()); }
     }
 
@@ -150,7 +150,7 @@ impl<'a> NamedTopic<'a> {
     }
 
     /// A page with the topic's tabs above `body`. `tab` is the label of the tab that is marked as open.
-    pub(in crate::pages) fn tab(&self, visit: &Visit, tab: &str, body: Markup) -> Page {
+    pub(in crate::pages) fn tab(&self, visit: &Visit, tab: &str, body: Html) -> Page {
         let tabs = [
             (Link::topic(self.name), "Overview"),
             (Link::records(self.name), "Records"),
@@ -175,13 +175,13 @@ impl<'a> NamedTopic<'a> {
             .with_actions(actions)
     }
 
-    pub(in crate::pages) fn page_below(&self, title: &str, body: Markup) -> Page {
+    pub(in crate::pages) fn page_below(&self, title: &str, body: Html) -> Page {
         Page::new(title, body)
             .under(Link::to("topics"), "Topics")
             .under(Link::topic(self.name), self.name)
     }
 
-    pub(in crate::pages) fn form_page(&self, title: &str, form: Markup) -> Page {
+    pub(in crate::pages) fn form_page(&self, title: &str, form: Html) -> Page {
         self.page_below(title, html! { .card.narrow { .padded { (form) } } })
     }
 }

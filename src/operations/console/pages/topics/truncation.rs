@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::measures::{Total, spans};
 use super::subject::NamedTopic;
@@ -137,8 +137,8 @@ fn confirmation(
     topic: &NamedTopic<'_>,
     to_delete: &BTreeMap<TopicPartition, Range<i64>>,
     unread: usize,
-    further_losses: &Markup,
-) -> Markup {
+    further_losses: &Html,
+) -> Html {
     let total = Total::from_iter(to_delete.values().map(|span| Some(span.end - span.start)));
     let offsets = Vec::from_iter(
         to_delete

@@ -1,7 +1,7 @@
 //! One transactional id, with the partitions of its transaction.
 
 use futures_util::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{age_ms, state_badge};
 use crate::link::Link;
@@ -95,7 +95,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         .into())
 }
 
-fn figures(transaction: &DescribedTransaction, now_ms: i64) -> Markup {
+fn figures(transaction: &DescribedTransaction, now_ms: i64) -> Html {
     let age_ms = age_ms(transaction, now_ms);
     widgets::figures(&[
         ("State", state_badge(&transaction.state, age_ms), html! {}),
@@ -148,7 +148,7 @@ async fn open_parts(
     partitions.iter().map(open_part).collect()
 }
 
-async fn table(visit: &Visit, transaction: &DescribedTransaction) -> Markup {
+async fn table(visit: &Visit, transaction: &DescribedTransaction) -> Html {
     let mut partitions = transaction.partitions.clone();
     partitions.stable_sort();
     let columns = [

@@ -2,7 +2,7 @@
 //! them.
 
 use futures_util::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::link::Link;
 use crate::view::table::{Key, TableColumn, sort_keys};
@@ -18,9 +18,9 @@ use kavka_shell::units::listed;
 
 pub(super) struct Hanging {
     /// It is empty if none was found.
-    pub(super) card: Markup,
+    pub(super) card: Html,
     /// It says how far the search has reached.
-    pub(super) remark: Markup,
+    pub(super) remark: Html,
 }
 
 /// Each kavka broker tells in its report which transactions are open in its partitions. The coordinators
@@ -70,7 +70,7 @@ fn remark(
     metadata: &ClusterResult<Metadata>,
     doubt: Option<String>,
     has_found_none: bool,
-) -> Markup {
+) -> Html {
     let mut topics = metadata.iter().flat_map(|all| all.known_topics());
     let leaderless = topics.find(|(_, topic)| {
         topic
@@ -100,7 +100,7 @@ fn idle_ms(open: &OpenTransaction) -> Option<i64> {
     Some(open.now_ms.saturating_sub(open.last_batch_ms?).max(0))
 }
 
-fn card(visit: &Visit, open: Vec<OpenTransaction>, server: &str) -> Markup {
+fn card(visit: &Visit, open: Vec<OpenTransaction>, server: &str) -> Html {
     let columns = [
         TableColumn::text("Partition"),
         TableColumn::text("State"),

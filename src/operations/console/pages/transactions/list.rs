@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{age_ms, hanging, state_badge};
 use crate::link::Link;
@@ -115,7 +115,7 @@ async fn describe(visit: &Visit, brokers: &[Node], rows: &[Row<'_>]) -> Vec<Opti
     )
 }
 
-async fn table(visit: &Visit, brokers: &[Node], rows: Vec<Row<'_>>) -> Markup {
+async fn table(visit: &Visit, brokers: &[Node], rows: Vec<Row<'_>>) -> Html {
     let columns = [
         TableColumn::text("Transactional id"),
         TableColumn::text("State"),

@@ -12,7 +12,7 @@ mod detail;
 mod hanging;
 mod list;
 
-use maud::Markup;
+use maud::Html;
 
 use super::Route;
 use crate::view::Section::Transactions;
@@ -26,7 +26,7 @@ pub(super) const ROUTES: &[Route] = &[
 ];
 
 /// An open transaction is good only if it is known to be young, because consumers wait for it.
-fn state_badge(state: &str, age_ms: Option<i64>) -> Markup {
+fn state_badge(state: &str, age_ms: Option<i64>) -> Html {
     let tone = if state == "Ongoing" && age_ms.is_some_and(|age_ms| age_ms < PATIENCE_MS) {
         Tone::Good
     } else if is_unfinished(state) {

@@ -1,7 +1,6 @@
 //! Runs each instance of the registry on a machine of its own. In the place of HTTP, a request and its
 //! response are the two frames of one connection, so that they meet the faults of the network too.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
@@ -130,7 +129,7 @@ async fn run(host: HostId, brokers: Vec<HostId>, clock: Arc<TelltaleClock>, has_
 }
 
 /// The instance inside a broker, which only reads, and answers the questions of that broker's checks.
-pub async fn serve_schemas(host: HostId, broker: Arc<Broker>) -> Infallible {
+pub async fn serve_schemas(host: HostId, broker: Arc<Broker>) -> ! {
     let mut settings = RegistrySettings::new(Identity::default());
     settings.request_timeout = REQUEST_TIMEOUT;
     let address = Address::new(SimHost::ip_of(host).to_string(), BROKER_PORT);

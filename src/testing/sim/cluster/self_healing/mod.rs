@@ -15,7 +15,6 @@ pub mod sized_disk;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +55,7 @@ const BALLAST: Topic = Topic {
     is_compacted: false,
 };
 
-pub async fn run_healer(host: HostId, broker: Arc<Broker>, clock: Arc<dyn Clock>) -> Infallible {
+pub async fn run_healer(host: HostId, broker: Arc<Broker>, clock: Arc<dyn Clock>) -> ! {
     let address = Address::new(SimHost::ip_of(host).to_string(), BROKER_PORT);
     let connector = Connector::new(HEALER_CLIENT_ID, Duration::from_secs(1));
     let audit =
