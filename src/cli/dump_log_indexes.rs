@@ -33,7 +33,7 @@ fn base_offset_of(path: &Path) -> Result<i64, CliError> {
         .ok_or_else(|| CliError::new(format!("{}: the file name contains no offset", path.display())))
 }
 
-fn whole_entries<const SIZE: usize>(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+fn whole_entries<const SIZE: usize>(bytes: &[u8]) -> impl DoubleEndedIterator<Item = &[u8]> {
     let (entries, _) = bytes.as_chunks::<SIZE>();
     entries.iter().map(|entry| &entry[..])
 }
