@@ -1,3 +1,3 @@
 module kavka.compat/results
 
-go 1.21
+go 1.27
