@@ -80,19 +80,27 @@ def maven_libs(name, folder, version=APACHE_VERSION):
     """The folder with the jars that a pom.xml under compat-tests names, brought from Maven once; None without Maven."""
     libs = CACHE / name
     stamp = libs / ".complete"
-    if not stamp.exists():
+    pom = (ROOT / "compat-tests" / folder / "pom.xml").read_text()
+
+    def is_current():
+        return stamp.exists() and stamp.read_text() == pom
+
+    if not is_current():
         if shutil.which("mvn") is None:
             return None
-        libs.mkdir(parents=True, exist_ok=True)
+        CACHE.mkdir(parents=True, exist_ok=True)
         with open(CACHE / "maven.lock", "a") as lock:
             # Another family may be downloading the same jars.
             fcntl.flock(lock, fcntl.LOCK_EX)
-            if not stamp.exists():
+            if not is_current():
+                # The jars of an earlier pom.xml would stay on the class path beside the new ones.
+                shutil.rmtree(libs, ignore_errors=True)
+                libs.mkdir()
                 subprocess.run(
                     ["mvn", "-q", "-B", "-Dstyle.color=never", "dependency:copy-dependencies",
                      f"-DoutputDirectory={libs}", f"-Dkafka.version={version}"],
                     cwd=ROOT / "compat-tests" / folder, env=os.environ | QUICK_MAVEN, check=True, stdout=sys.stderr)
-                stamp.touch()
+                stamp.write_text(pom)
     return libs
 
 

@@ -1,4 +1,5 @@
 # The official Java clients in a container: the tests of compat-tests/clients/java, and what a kept volume must give back. BOOTSTRAP is the node.
+# It stays on Java 17, because machines that cannot pull images have only this base image with Java.
 FROM eclipse-temurin:17-jre
 RUN apt-get update && \
     apt-get install -y --no-install-recommends maven openjdk-17-jdk-headless && \
@@ -13,7 +14,7 @@ RUN echo 'package compat; class Nothing { @org.junit.jupiter.api.Test void passe
     clients 4.4.0 -Dtest=Nothing && clients 1.0.0 -Dtest=Nothing
 # The load under which docker/test kills the nodes of a cluster.
 COPY compat-tests/with-apache-kafka/mixed-cluster/Load.java load/
-RUN mvn -B -q org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies -DoutputDirectory=load && \
+RUN mvn -B -q org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies -DoutputDirectory=load && \
     javac -cp 'load/*' load/Load.java
 ENTRYPOINT ["clients"]
 CMD ["all"]

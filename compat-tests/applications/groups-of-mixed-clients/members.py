@@ -34,7 +34,7 @@ def java_program(version):
     libs = servers.maven_libs(f"groups-java-{version}", "applications/groups-of-mixed-clients", version)
     classes = CACHE / f"groups-java-{version}" / "classes"
     classes.mkdir(exist_ok=True)
-    subprocess.run([*servers.QUICK_JAVAC, "-nowarn", "--release", "11", "-cp", f"{libs}/*", "-d", classes, AGENTS / "Agent.java"], check=True)
+    subprocess.run([*servers.QUICK_JAVAC, "-nowarn", "--release", "25", "-cp", f"{libs}/*", "-d", classes, AGENTS / "Agent.java"], check=True)
     return ["java", "-Xmx128m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-cp", f"{classes}:{libs}/*", "Agent"]
 
 

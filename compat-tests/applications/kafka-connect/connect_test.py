@@ -197,7 +197,7 @@ def with_connectors(directory, libs):
     services.mkdir(parents=True)
     together.mkdir()
     sources = sorted((pathlib.Path(__file__).parent / "src" / "compat").glob("*.java"))
-    subprocess.run([*servers.QUICK_JAVAC, "--release", "11", "-cp", f"{libs}/*", "-d", classes, *sources], check=True)
+    subprocess.run([*servers.QUICK_JAVAC, "--release", "25", "-cp", f"{libs}/*", "-d", classes, *sources], check=True)
     (services / "org.apache.kafka.connect.source.SourceConnector").write_text("compat.LineSource\n")
     (services / "org.apache.kafka.connect.sink.SinkConnector").write_text("compat.LineSink\n")
     subprocess.run(["jar", "cf", together / "compat-connectors.jar", "-C", classes, "."], check=True)

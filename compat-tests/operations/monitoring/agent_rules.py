@@ -28,7 +28,7 @@ def jar(kind: Kind, version: str) -> Path:
     """kavka needs only the name."""
     path = Path(servers.CACHE) / f"jmx_prometheus_javaagent-{version}.jar"
     if kind != KAVKA and not path.exists():
-        goal = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy"
+        goal = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy"
         artifact = f"-Dartifact=io.prometheus.jmx:jmx_prometheus_javaagent:{version}"
         command = ["mvn", "-q", "-B", goal, artifact, f"-DoutputDirectory={path.parent}"]
         subprocess.run(command, check=True, stdout=sys.stderr)

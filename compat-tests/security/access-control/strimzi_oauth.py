@@ -4,10 +4,12 @@ It runs with KAVKA_LONG=1. The unit tests of kavka-security read the same record
 """
 
 import contextlib
+import fcntl
 import functools
 import http.server
 import json
 import os
+import shutil
 import subprocess
 import threading
 import time
@@ -50,11 +52,18 @@ def with_library() -> Kind:
     library = servers.maven_libs(LIBRARY, "security/access-control/strimzi")
     folder = servers.CACHE / f"apache-{VERSION}"
     folder.mkdir(exist_ok=True)
-    jars = [*Path(library).glob("*.jar"), *jvm.libs().glob("*.jar")]
-    for jar in {jar.name.rpartition("-")[0]: jar for jar in jars}.values():
-        with contextlib.suppress(FileExistsError):
-            os.link(jar, folder / jar.name)
-    (folder / ".complete").touch()
+    stock = jvm.libs()
+    jars = [*Path(library).glob("*.jar"), *stock.glob("*.jar")]
+    wanted = {jar.name.rpartition("-")[0]: jar for jar in jars}.values()
+    with (servers.CACHE / "maven.lock").open("a") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        for outdated in {jar.name for jar in folder.glob("*.jar")} - {jar.name for jar in wanted}:
+            (folder / outdated).unlink()
+        for jar in wanted:
+            with contextlib.suppress(FileExistsError):
+                os.link(jar, folder / jar.name)
+        # With this stamp, the folder passes for one that Maven has filled.
+        shutil.copy(stock / ".complete", folder)
     return apache(VERSION)
 
 
