@@ -36,8 +36,7 @@ from cluster import wait_for
 
 # Release 4.18 holds back every write after the first until it has run for 15 seconds.
 SEAWEEDFS_VERSION = "4.09"
-# The latest releases need Node.js 22.
-AZURITE_VERSION = "3.35.0"
+AZURITE_VERSION = "3.38.0"
 FAKE_GCS_SERVER_VERSION = "1.56.1"
 HOST = "127.0.0.1"
 BUCKET = "tiered"

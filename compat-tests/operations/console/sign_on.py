@@ -17,7 +17,7 @@ from cluster import KAVKA, KINDS, TEST_PROPERTIES, Cluster, Kind, Node, wait_for
 from secured import AUTHORIZER, jaas
 from web import own_console
 
-PACKAGE = "oidc-provider@8.8.1"
+PACKAGE = "oidc-provider@9.17.0"
 SECRET = "hush: 100% +secret"
 CLASSES = "org.apache.kafka.common.security.oauthbearer.OAuthBearer"
 # Without these the provider gives no refresh token, and an opaque access token.
