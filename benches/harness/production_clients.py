@@ -89,7 +89,7 @@ def build_librdkafka() -> Path:
         install = ["micromamba", "create", "-q", "-y", "-p", str(folder), *package]
         subprocess.run(install, check=True, stdout=sys.stderr)
     source = ROOT / "benches" / "librdkafka" / "production.c"
-    flags = ["-O2", "-Wall", "-Wextra", "-Werror", "-pthread", "-isystem", f"{folder}/include"]
+    flags = ["-std=c23", "-O2", "-Wall", "-Wextra", "-Werror", "-pthread", "-isystem", f"{folder}/include"]
     library = [f"-L{folder}/lib", f"-Wl,-rpath,{folder}/lib", "-lrdkafka"]
     subprocess.run(["cc", *flags, "-o", binary, source, *library], check=True)
     return binary
@@ -108,7 +108,7 @@ class Client:
             program = [str(build_librdkafka() if self.name == LIBRDKAFKA else build_franz_go("production"))]
         self._command = [*program, records]
 
-    def running(self) -> "subprocess.Popen[str]":
+    def running(self) -> subprocess.Popen[str]:
         if not self._process:
             pipe = subprocess.PIPE
             self._process = subprocess.Popen(self._command, stdin=pipe, stdout=pipe, text=True)

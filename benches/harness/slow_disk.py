@@ -1,6 +1,7 @@
 """A disk for each node, whose delay and limit on writes can change while the nodes run."""
 
 import contextlib
+import ctypes
 import mmap
 import os
 import subprocess
@@ -15,6 +16,7 @@ SOURCE = servers.ROOT / "benches" / "slow-disk" / "slow_disk.c"
 DELAY_US, LIMIT, SYNCS, MISSES, WRITES, WRITTEN_BYTES = range(6)
 # A cloud volume allows so many unless one pays for more.
 WRITES_A_SECOND = 3000
+MFD_CLOEXEC = 1
 
 
 class SlowDisk:
@@ -22,8 +24,12 @@ class SlowDisk:
 
     def __init__(self, directory: Path) -> None:
         library = directory / "slow_disk.so"
-        subprocess.run(["cc", "-O2", "-Wall", "-shared", "-fPIC", "-o", library, SOURCE], check=True)
-        file = os.memfd_create("slow-disk")
+        flags = ["-std=c23", "-O2", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC"]
+        subprocess.run(["cc", *flags, "-o", library, SOURCE], check=True)
+        # A Python that was built for old releases of glibc, such as conda-forge's, lacks os.memfd_create.
+        file = ctypes.CDLL(None, use_errno=True).memfd_create(b"slow-disk", MFD_CLOEXEC)
+        if file < 0:
+            raise OSError(ctypes.get_errno(), "cannot create the memory that the disks share")
         os.ftruncate(file, mmap.PAGESIZE)
         self._shared = memoryview(mmap.mmap(file, 0)).cast("Q")
         # A process with these variables has the disk.

@@ -1,10 +1,10 @@
 // The librdkafka client of `scripts/bench production`. harness/production_clients.py describes its commands.
 
+#define _GNU_SOURCE
 #include <err.h>
 #include <librdkafka/rdkafka.h>
 #include <pthread.h>
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -68,7 +68,7 @@ static void *consume(void *argument) {
     }
     check(rd_kafka_consumer_close(group->consumer));
     rd_kafka_destroy(group->consumer);
-    return NULL;
+    return nullptr;
 }
 
 static void on_delivery(rd_kafka_t *client, const rd_kafka_message_t *record, void *opaque) {
@@ -91,7 +91,7 @@ static void open_clients(char **words) {
         group->consumer = new_client(RD_KAFKA_CONSUMER, config, words);
         check(rd_kafka_poll_set_consumer(group->consumer));
         check(rd_kafka_subscribe(group->consumer, topics));
-        if (pthread_create(&group->thread, NULL, consume, group)) errx(1, "cannot start a thread");
+        if (pthread_create(&group->thread, nullptr, consume, group)) errx(1, "cannot start a thread");
     }
     rd_kafka_topic_partition_list_destroy(topics);
     rd_kafka_conf_t *config = rd_kafka_conf_new();
@@ -101,14 +101,14 @@ static void open_clients(char **words) {
     set(config, "delivery.report.only.error", "true");
     rd_kafka_conf_set_dr_msg_cb(config, on_delivery);
     producer = new_client(RD_KAFKA_PRODUCER, config, words);
-    topic = rd_kafka_topic_new(producer, words[TOPIC], NULL);
+    topic = rd_kafka_topic_new(producer, words[TOPIC], nullptr);
 }
 
 static void close_clients(void) {
     is_open = false;
     rd_kafka_topic_destroy(topic);
     rd_kafka_destroy(producer);
-    for (int number = 0; number < GROUPS; number++) pthread_join(groups[number].thread, NULL);
+    for (int number = 0; number < GROUPS; number++) pthread_join(groups[number].thread, nullptr);
 }
 
 static void wait_until_read(long count) {
@@ -123,7 +123,7 @@ static void send_record(long index, long due) {
     char *key = keys[index % pool_size], *value = values[index % pool_size];
     for (int at = TIME_AT + TIME_DIGITS - 1; at >= TIME_AT; at--, due /= 10) value[at] = '0' + due % 10;
     if (rd_kafka_produce(topic, RD_KAFKA_PARTITION_UA, RD_KAFKA_MSG_F_COPY, value, strlen(value), key,
-                         strlen(key), NULL)) {
+                         strlen(key), nullptr)) {
         check(rd_kafka_last_error());
     }
 }
@@ -155,7 +155,7 @@ static void run(long count, long rate) {
 int main(int count, char **arguments) {
     origin = micros();
     char line[8192];
-    FILE *pool = count == 2 ? fopen(arguments[1], "r") : NULL;
+    FILE *pool = count == 2 ? fopen(arguments[1], "r") : nullptr;
     if (!pool) errx(1, "the argument must name the file of records");
     for (; pool_size < POOL_MAX && fgets(line, sizeof line, pool); pool_size++) {
         char *rest = strdup(line);

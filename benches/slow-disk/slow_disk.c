@@ -86,7 +86,7 @@ static uint64_t now_ns(void) {
 
 static void sleep_until(uint64_t time_ns) {
     struct timespec time = {time_ns / SECOND_NS, time_ns % SECOND_NS};
-    while (now_ns() < time_ns) clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &time, NULL);
+    while (now_ns() < time_ns) clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &time, nullptr);
 }
 
 static int compare_keys(const void *one, const void *other) {
@@ -178,7 +178,7 @@ static long sync_mapping(const uint64_t *words, uint64_t length) {
     return 0;
 }
 
-static _Thread_local struct cost cost_of_walk;
+static thread_local struct cost cost_of_walk;
 
 static int has_dirty_pages(const char *path) {
     uint64_t range[2] = {0, 0}, counts[5];
@@ -296,9 +296,9 @@ static void on_call(int number, siginfo_t *info, void *context) {
     BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, call, 0, 4), LOAD(args[4]), RETURN_IF(PASS, SECCOMP_RET_ALLOW), \
     BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_TRAP)
 
-__attribute__((constructor)) static void start(void) {
+[[gnu::constructor]] static void start(void) {
     int file = open(getenv("SLOW_DISK"), O_RDWR | O_CLOEXEC);
-    shared = mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+    shared = mmap(nullptr, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
     require(shared != MAP_FAILED, "the slow disk cannot map its settings");
     uint64_t range[2] = {0, 0}, counts[5];
     require(!syscall(CACHESTAT, file, range, counts, 0), "the slow disk needs cachestat, of Linux 6.5");
@@ -311,7 +311,7 @@ __attribute__((constructor)) static void start(void) {
         BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW),
     };
     struct sock_fprog filter = {sizeof rules / sizeof *rules, rules};
-    require(!sigaction(SIGSYS, &action, NULL) && !prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) &&
+    require(!sigaction(SIGSYS, &action, nullptr) && !prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) &&
                 !prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &filter),
             "the slow disk cannot install its filter");
 }
