@@ -24,7 +24,7 @@ IDLE_CHECKPOINTS, CHECKPOINTS_IN_AN_HOUR = 3, 60
 
 
 @contextlib.contextmanager
-def running(address: str, *words: str | Path) -> Iterator["subprocess.Popen[str]"]:
+def running(address: str, *words: str | Path) -> Iterator[subprocess.Popen[str]]:
     command = [servers.kavka_binary(), *words, "--bootstrap-server", address]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:

@@ -80,7 +80,7 @@ def have_end(broker: wire.Connection, topics: Sequence[str], partitions: int, en
 
 
 @contextlib.contextmanager
-def started(*words: object, bucket: Bucket | None = None) -> Iterator["subprocess.Popen[bytes]"]:
+def started(*words: object, bucket: Bucket | None = None) -> Iterator[subprocess.Popen[bytes]]:
     """It adds what the process has printed to an error."""
     command, environment = [servers.kavka_binary(), *map(str, words)], bucket.environment if bucket else None
     with (

@@ -77,4 +77,4 @@ def markdown(rows: Rows, aligned: bool = True) -> str:
         lines.append([f"**{bench}**"] + [""] * len(columns))
         lines += [[name, *(cells.get(column, "") for column in columns)] for name, cells in of_bench.items()]
     widths = [max(map(len, column)) if aligned else 0 for column in zip(*lines, strict=True)]
-    return "\n".join(f"| {' | '.join(map(str.ljust, line, widths))} |" for line in lines)
+    return "\n".join(f"| {' | '.join(map(str.ljust, line, widths, strict=True))} |" for line in lines)

@@ -80,7 +80,7 @@ def ends(connection: wire.Connection, topic: str, partitions: int) -> list[int]:
 class Copier:
     round: Round
     kind: str
-    process: "subprocess.Popen[bytes]"
+    process: subprocess.Popen[bytes]
     source: wire.Connection
     destination: wire.Connection
 

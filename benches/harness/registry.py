@@ -7,6 +7,7 @@ import asyncio
 import concurrent.futures
 import contextlib
 import json
+import multiprocessing
 import random
 import resource
 import statistics
@@ -213,7 +214,8 @@ async def refusals(round: Round, system: System, port: int) -> None:
     path = "/subjects/refused/versions"
     await ask_once(port, path, wide_union("first"))
     # The producer has a process of its own, so that it never waits for this one's interpreter.
-    with concurrent.futures.ProcessPoolExecutor(1) as pool:
+    # Python's default way to start it would import the harness anew while the first case is measured.
+    with concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as pool:
         for name, (body, reason) in list(cases.items()) * TURNS:
             producing, times = pool.submit(produce_latencies, system.address, round.seconds(3)), []
             async with connect(port) as client:

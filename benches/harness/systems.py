@@ -197,7 +197,7 @@ class System:
             f"controller.quorum.bootstrap.servers=127.0.0.1:{self.server.controller_port}",
         ]
 
-    def spawn(self, command: Sequence[object] = ()) -> "System":
+    def spawn(self, command: Sequence[object] = ()) -> System:
         with open(self.log_path, "ab") as log:
             self.process = subprocess.Popen(
                 list(map(str, command or self.command())),
@@ -208,7 +208,7 @@ class System:
             )
         return self
 
-    def start(self) -> "System":
+    def start(self) -> System:
         """Waits for the first acknowledged record, or until the bare program or a peer listens."""
         self.spawn()
         if self.server is None:

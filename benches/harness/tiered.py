@@ -164,7 +164,7 @@ class Topic:
         self.records = self.stored_bytes = 0
         system.load("create", topic=self.name, configs=f"segment.bytes={self.segment_bytes}")
 
-    def fill(self, segments: int, **batches: object) -> "Topic":
+    def fill(self, segments: int, **batches: object) -> Topic:
         """Writes until this many segments are closed."""
         step = max(1, segments // 4) * self.segment_bytes + MB // 2
         while len(files := self._segment_files()) <= segments:
@@ -173,7 +173,7 @@ class Topic:
         self.stored_bytes = sum(path.stat().st_size for path in files[:-1])
         return self
 
-    def note_last_roll(self) -> "Topic":
+    def note_last_roll(self) -> Topic:
         """For a topic that was tiered before others wrote to it."""
         self.records = int(self._segment_files()[-1].stem)
         return self
@@ -181,7 +181,7 @@ class Topic:
     def _segment_files(self) -> list[Path]:
         return sorted((self.system.directory / "data" / f"{self.name}-0").glob("*.log"))
 
-    def tier(self) -> "Topic":
+    def tier(self) -> Topic:
         configs = [{"name": key, "value": value} for key, value in TIERED.items()]
         resource = {"resourceType": TOPIC_RESOURCE, "resourceName": self.name, "configs": configs}
         answer = ask(self.system, "IncrementalAlterConfigs", 1, resources=[resource])["responses"][0]
@@ -189,7 +189,7 @@ class Topic:
             raise RuntimeError(f"{self.name} cannot be tiered: {answer}")
         return self
 
-    def wait_until_remote_only(self) -> "Topic":
+    def wait_until_remote_only(self) -> Topic:
         topics = [{"name": self.name, "partitions": [{"partitionIndex": 0, "timestamp": EARLIEST_LOCAL}]}]
 
         def local_start() -> int:

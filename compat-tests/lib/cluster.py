@@ -20,13 +20,12 @@ import time
 import uuid
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import jvm
 import servers
 import wire
 
-T = TypeVar("T")
 Struct = dict[str, Any]
 
 BROKER = "broker"
@@ -70,7 +69,7 @@ APACHE = apache(servers.APACHE_VERSION)
 KINDS = {"kavka": KAVKA, "apache": APACHE}
 
 
-def wait_for(
+def wait_for[T](
     what: str, probe: Callable[[], T | None], seconds: float = PATIENCE_SECONDS, pause_max: float = 0.1
 ) -> T:
     """Polls until `probe` returns something true. A node that does not answer is asked again.
@@ -121,7 +120,7 @@ class Node:
     access: Struct = dataclasses.field(default_factory=dict, repr=False)
     controller_access: Struct = dataclasses.field(default_factory=dict, repr=False)
     directory: Path = dataclasses.field(init=False, repr=False)
-    process: "subprocess.Popen[bytes] | None" = dataclasses.field(default=None, init=False)
+    process: subprocess.Popen[bytes] | None = dataclasses.field(default=None, init=False)
     is_paused: bool = dataclasses.field(default=False, init=False)
 
     @property
@@ -214,7 +213,7 @@ class Cluster:
         self._first_voters = self.controllers
         self._replication_factor = min(3, max(1, len(self.brokers)))
 
-    def __enter__(self) -> "Cluster":
+    def __enter__(self) -> Cluster:
         try:
             self._prepare()
         except BaseException:

@@ -111,7 +111,7 @@ class IdentityProvider:
         # Apache Kafka's nodes and clients open only the addresses that this flag lists.
         self.jvm_flag = f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={self.jwks_url},{self.token_url}"
 
-    def __enter__(self) -> "IdentityProvider":
+    def __enter__(self) -> IdentityProvider:
         threading.Thread(target=self._server.serve_forever, daemon=True).start()
         return self
 

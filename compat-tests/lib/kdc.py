@@ -82,7 +82,7 @@ class Kdc:
         }
         self._process: subprocess.Popen[bytes] | None = None
 
-    def __enter__(self) -> "Kdc":
+    def __enter__(self) -> Kdc:
         values = {"realm": self.realm, "port": self.port, "directory": self.directory}
         self.config_path.write_text(CLIENT_CONFIG.format(**values))
         (self.directory / "kdc.conf").write_text(KDC_CONFIG.format(**values))

@@ -10,13 +10,13 @@ from servers import CACHE, ROOT
 
 COMPAT = ROOT / "compat-tests"
 PYTHON_PACKAGES = {
-    "librdkafka": ["confluent-kafka==2.16.1"],
-    "aiokafka": ["aiokafka==0.14.0", "cramjam"],
+    "librdkafka": ["confluent-kafka==2.16.2"],
+    "aiokafka": ["aiokafka==0.15.0", "cramjam"],
     "ocsf": ["ocsf-json-schema==1.2.0", "jsonschema==4.26.0"],
     "playwright": ["playwright==1.66.1"],
     "schema-registry": [
-        "confluent-kafka[avro,json,protobuf]==2.16.1",
-        *("fastavro==1.14.0", "grpcio-tools==1.86.1", "jsonschema==4.26.0", "protobuf==7.37.1"),
+        "confluent-kafka[avro,json,protobuf]==2.16.2",
+        *("fastavro==1.16.0", "grpcio-tools==1.86.1", "jsonschema==4.26.0", "protobuf==7.37.1"),
     ],
 }
 

@@ -28,7 +28,7 @@ TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
 SLOW = ("--execute", "--throttle", "1KiB", "--moves-per-broker", "1")
 
 
-def start(cluster: Cluster, *arguments: object) -> "subprocess.Popen[str]":
+def start(cluster: Cluster, *arguments: object) -> subprocess.Popen[str]:
     return subprocess.Popen(
         [servers.kavka_binary(), *map(str, arguments), "--bootstrap-server", cluster[1].address],
         stdout=subprocess.PIPE,
@@ -38,7 +38,7 @@ def start(cluster: Cluster, *arguments: object) -> "subprocess.Popen[str]":
     )
 
 
-def finish(process: "subprocess.Popen[str]", code: int = 0) -> tuple[str, str]:
+def finish(process: subprocess.Popen[str], code: int = 0) -> tuple[str, str]:
     try:
         out, errors = process.communicate(timeout=180)
     finally:
@@ -220,7 +220,7 @@ def refusals(cluster: Cluster) -> None:
 
 
 @contextlib.contextmanager
-def slow_run(cluster: Cluster) -> Iterator["subprocess.Popen[str]"]:
+def slow_run(cluster: Cluster) -> Iterator[subprocess.Popen[str]]:
     """A balance that has started a move of `heavy`, and will not finish it for hours."""
     process = start(cluster, "balance", *SLOW)
     try:

@@ -64,7 +64,7 @@ class ShareMember:
         self.topic_id = leader.ask("Metadata", 12, topics=[{"name": topic}])["topics"][0]["topicId"]
         self.group, self.epoch = group, 0
 
-    def __enter__(self) -> "ShareMember":
+    def __enter__(self) -> ShareMember:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -40,7 +40,7 @@ def traffic(stage: Stage) -> Iterator[None]:
     consume += ["--command-property=auto.commit.interval.ms=500", f"--command-property=client.id={HOSTILE}"]
     stop = threading.Event()
 
-    def feed(producer: "subprocess.Popen[bytes]") -> None:
+    def feed(producer: subprocess.Popen[bytes]) -> None:
         assert producer.stdin
         for turn in itertools.takewhile(lambda _: not stop.wait(0.1), itertools.count()):
             for item in range(5 + abs(turn % 400 - 200) // 10):

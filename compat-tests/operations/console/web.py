@@ -74,7 +74,7 @@ class Answer(html.parser.HTMLParser):
     def column(self, index: int) -> list[str]:
         return [row[index] for row in self.rows]
 
-    def says(self, text: str, status: int = 200) -> "Answer":
+    def says(self, text: str, status: int = 200) -> Answer:
         assert self.status == status and text in self.text, (
             f"{self.status}, not {status} {text!r}: {self.text}"
         )
@@ -113,7 +113,7 @@ class Visitor:
     def get(self, page: str, /, **query: object) -> Answer:
         return self.send(link(page, **query))
 
-    def log_in(self, user: str, mechanism: str = "") -> "Visitor":
+    def log_in(self, user: str, mechanism: str = "") -> Visitor:
         self.send("login", {"user": user, "password": password_of(user), "mechanism": mechanism}).says(
             "", 303
         )

@@ -10,7 +10,7 @@ from cluster import PATIENCE_SECONDS, Cluster, wait_for
 
 
 @contextlib.contextmanager
-def background(command: Sequence[object], log: Path) -> Iterator["subprocess.Popen[bytes]"]:
+def background(command: Sequence[object], log: Path) -> Iterator[subprocess.Popen[bytes]]:
     """Kills the process at the end, and shows the end of its log after a failure."""
     with (
         log.open("wb") as out,

@@ -47,7 +47,7 @@ class Side:
     def producer(self, config: Mapping[str, object]) -> Any:
         return Producer({**self._config, **config})
 
-    def consumer(self, group: str, config: Mapping[str, object]) -> "contextlib.closing[Any]":
+    def consumer(self, group: str, config: Mapping[str, object]) -> contextlib.closing[Any]:
         usual = {"group.id": group, "enable.auto.commit": False, "fetch.wait.max.ms": 50, "check.crcs": True}
         return contextlib.closing(Consumer({**self._config, **usual, **config}))
 
@@ -128,6 +128,6 @@ class Side:
         for found, wanted in itertools.zip_longest(self.contents(topic), contents):
             expect(found, wanted, topic)
 
-    def expect_copy_of(self, source: "Side", *topics: str) -> None:
+    def expect_copy_of(self, source: Side, *topics: str) -> None:
         for topic in topics:
             self.expect_contents(topic, source.contents(topic))

@@ -86,7 +86,7 @@ def run_kavka(*arguments: object) -> None:
     subprocess.run([servers.kavka_binary(), *map(str, arguments)], check=True, timeout=PATIENCE_SECONDS)
 
 
-def start_kavka(stack: ExitStack, *arguments: object) -> "subprocess.Popen[bytes]":
+def start_kavka(stack: ExitStack, *arguments: object) -> subprocess.Popen[bytes]:
     process = stack.enter_context(subprocess.Popen([servers.kavka_binary(), *map(str, arguments)]))
     stack.callback(process.kill)
     return process
@@ -259,7 +259,7 @@ def new_schemas_work(site: Site, sender: Sender) -> None:
     refuses_the_batch(site, sender, orders, "a wrong payload")
 
 
-def outlasts_the_registry(site: Site, sender: Sender, registry: "subprocess.Popen[bytes]") -> None:
+def outlasts_the_registry(site: Site, sender: Sender, registry: subprocess.Popen[bytes]) -> None:
     waiting, other = (site.orders(f"outside-{name}-{sender.name}", "AVRO") for name in ("waiting", "other"))
     # Each record gets a batch of its own, so that several are in flight and could change places.
     sender.open(site.bootstrap, {"linger.ms": 0, "batch.size": 400, "retry.backoff.max.ms": 200})
@@ -281,7 +281,7 @@ def outlasts_the_registry(site: Site, sender: Sender, registry: "subprocess.Pope
     expect(site.read(other.topic), known + going_on, "the other topic")
 
 
-def start_sites(stack: ExitStack) -> tuple[Site, Site, "subprocess.Popen[bytes]"]:
+def start_sites(stack: ExitStack) -> tuple[Site, Site, subprocess.Popen[bytes]]:
     own, outside = (f"127.0.0.1:{port}" for port in servers.free_ports(2))
     properties = share_groups.properties(1) | {
         "kavka.schema.registry.listener": own,

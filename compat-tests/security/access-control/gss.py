@@ -12,7 +12,7 @@ class _Buffer(ctypes.Structure):
     _fields_ = (("length", c_size_t), ("value", c_void_p))
 
     @classmethod
-    def of(cls, data: bytes) -> "_Buffer":
+    def of(cls, data: bytes) -> _Buffer:
         return cls(len(data), ctypes.cast(ctypes.create_string_buffer(data), c_void_p))
 
     def content(self) -> bytes:

@@ -182,7 +182,9 @@ def answers_to(node: AuthorizingNode, case: Case) -> Lines:
 
 
 def share_requests(node: AuthorizingNode) -> Lines:
-    starts = [{"topicName": name, "partitions": [{}]} for name in ("orders", "hidden")]
+    starts: list[dict[str, object]] = [
+        {"topicName": name, "partitions": [{}]} for name in ("orders", "hidden")
+    ]
 
     def has_state() -> bool:
         answer = node.node.ask("AlterShareGroupOffsets", 0, groupId="queue", topics=starts)

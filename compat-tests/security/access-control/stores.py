@@ -177,7 +177,7 @@ def principal(address: str, identity: Path, version: ssl.TLSVersion) -> str:
     try:
         with wire.Connection(address, tls=context) as connection:
             answer = connection.ask("CreateDelegationToken", 2, renewers=[], maxLifetimeMs=-1)
-    except (ssl.SSLError, ConnectionError, EOFError):
+    except ssl.SSLError, ConnectionError, EOFError:
         return "refused"
     return str(answer["principalName"]).replace(" ", "_")
 

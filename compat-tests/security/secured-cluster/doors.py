@@ -29,9 +29,9 @@ def _gets_in(address: str, tls: ssl.SSLContext | None, login: tuple[str, str, st
         with wire.Connection(address, tls=tls, login=login) as connection:
             # Even an answer that denies something counts.
             connection.ask("DescribeCluster", 0)
-    except (TimeoutError, ConnectionRefusedError):
+    except TimeoutError, ConnectionRefusedError:
         raise
-    except (OSError, EOFError):
+    except OSError, EOFError:
         return False
     return True
 

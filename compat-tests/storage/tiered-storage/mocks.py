@@ -46,7 +46,7 @@ def refusal(status: int, code: str) -> Answer:
 
 
 class Handler(BaseHTTPRequestHandler):
-    server: "Mock"
+    server: Mock
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
 

@@ -25,7 +25,7 @@ class Tiered(Cluster):
         self.bucket.mkdir()
         self.properties["kavka.remote.storage.url"] = self.bucket
 
-    def __enter__(self) -> "Tiered":
+    def __enter__(self) -> Tiered:
         super().__enter__()
         return self
 

@@ -127,8 +127,10 @@ def dead_history_is_not_served() -> None:
         wanted = [{"topic": "t", "partitions": [0]}]
         wait_for(
             "the unclean election",
-            lambda: cluster[2].ask("ElectLeaders", 2, electionType=1, topicPartitions=wanted)
-            and cluster.leader("t") == 2,
+            lambda: (
+                cluster[2].ask("ElectLeaders", 2, electionType=1, topicPartitions=wanted)
+                and cluster.leader("t") == 2
+            ),
         )
         cluster.start(1)
         write(cluster, "t", 150)

@@ -5,7 +5,7 @@ import dataclasses
 import time
 import uuid
 from collections.abc import Callable, Collection, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import secured
 import servers
@@ -15,8 +15,6 @@ import wire
 from asking import ask_any, errors_in, set_configs
 from certificates import Authority
 from cluster import Cluster, Node, Struct, kafka_uuid, wait_for
-
-T = TypeVar("T")
 
 # The one topic that lasts. It is tiered, so that segments and producers also come and go within one log.
 LASTING_TOPIC = "lasting"
@@ -81,7 +79,7 @@ PROPERTIES: Mapping[str, object] = {
 }
 
 
-def until(what: str, probe: Callable[[], T | None]) -> T:
+def until[T](what: str, probe: Callable[[], T | None]) -> T:
     """Like `wait_for`, but with growing pauses, because many rounds wait at the same time."""
     return wait_for(what, probe, PATIENCE_SECONDS, pause_max=3)
 

@@ -40,7 +40,7 @@ PROPERTIES = {
 
 
 @contextlib.contextmanager
-def running(*words: str) -> Iterator["subprocess.Popen[bytes]"]:
+def running(*words: str) -> Iterator[subprocess.Popen[bytes]]:
     """The tool must end with the exit code 0, which under this name means that no record has failed."""
     with subprocess.Popen([servers.kavka_binary(), *words], stdin=subprocess.PIPE) as process:
         try:
@@ -58,7 +58,7 @@ def lines_flowing(nodes: Cluster, topic: str, *flags: str) -> Iterator[None]:
     nodes.create_topic(topic, PARTITIONS)
     stop, sent = threading.Event(), 0
 
-    def feed(process: "subprocess.Popen[bytes]") -> None:
+    def feed(process: subprocess.Popen[bytes]) -> None:
         nonlocal sent
         assert process.stdin
         while not stop.wait(0.005):

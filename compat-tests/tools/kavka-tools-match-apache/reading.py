@@ -88,7 +88,7 @@ def committed(nodes: Cluster, group: str) -> dict[str, int]:
 
 
 @contextlib.contextmanager
-def running(it: Comparison, line: str) -> Iterator["subprocess.Popen[bytes]"]:
+def running(it: Comparison, line: str) -> Iterator[subprocess.Popen[bytes]]:
     """kavka's tool with pipes that nobody reads yet. `timeout` keeps a test from waiting for ever."""
     command = ["timeout", "--foreground", "--signal=KILL", "60", servers.kavka_binary(), *it.words(line)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:

@@ -112,7 +112,7 @@ class Trial:
             answer = node.ask("DescribeProducers", 0, topics=[{"name": name, "partitionIndexes": indexes}])
             yield f"DescribeProducers {answer['topics']}"
 
-    def survive(self, fault: "Fault", node: Node) -> None:
+    def survive(self, fault: Fault, node: Node) -> None:
         """Demands progress during the fault, and that the node leads its partitions again after it."""
         print(f"{time.strftime('%T')} {fault.__name__}: node {node.id} ({node.kind})", flush=True)
         with fault(self, node):

@@ -84,7 +84,7 @@ class Shell:
         assert process.returncode == exit_code, f"`{command}` on node {self.node.id} printed:\n{printed}"
         return printed
 
-    def _spawn(self, command: str, output: int) -> "subprocess.Popen[bytes]":
+    def _spawn(self, command: str, output: int) -> subprocess.Popen[bytes]:
         variables = self.variables | {"FLAGS": " ".join(self.flags)}
         variables["PID"] = str(self.node.pid) if self.node.process else ""
         return subprocess.Popen(

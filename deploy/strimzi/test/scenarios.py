@@ -114,9 +114,9 @@ def _admits(cluster: OperatedCluster, node: Node, port: int, identity: Identity 
         else:
             with wire.Connection(f"{cluster.host(node)}:{port}", tls=context) as connection:
                 connection.ask("ApiVersions", 0)
-    except (ConnectionRefusedError, ssl.SSLCertVerificationError):
+    except ConnectionRefusedError, ssl.SSLCertVerificationError:
         raise
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return False
     return True
 
