@@ -18,14 +18,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/setup-go@v6
-        with:
-          go-version-file: compat-tests/clients/franz-go/go.mod
-          cache: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: ./.github/actions/toolchains
       - run: .github/prepare-runner
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run --only ${{ matrix.parts }}

@@ -16,18 +16,14 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 150
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: scripts/publish check "$GITHUB_REF_NAME"
-      - uses: actions/setup-go@v6
-        with:
-          go-version-file: compat-tests/clients/franz-go/go.mod
-          cache: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: ./.github/actions/toolchains
       - run: .github/prepare-runner
       - run: scripts/publish build "$GITHUB_REF_NAME" --pgo
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}
           path: target/publish
@@ -40,10 +36,10 @@ jobs:
       contents: write
       packages: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           path: target/publish
           merge-multiple: true
