@@ -11,7 +11,8 @@ from servers import CACHE, ROOT
 COMPAT = ROOT / "compat-tests"
 PYTHON_PACKAGES = {
     "librdkafka": ["confluent-kafka==2.16.2"],
-    "aiokafka": ["aiokafka==0.15.0", "cramjam"],
+    # aiokafka needs typing-extensions on Debian's Python 3.11, which borrows these packages for Kerberos.
+    "aiokafka": ["aiokafka==0.15.0", "cramjam", "typing-extensions"],
     "ocsf": ["ocsf-json-schema==1.2.0", "jsonschema==4.26.0"],
     "playwright": ["playwright==1.66.1"],
     "schema-registry": [
