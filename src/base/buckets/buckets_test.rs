@@ -46,7 +46,7 @@ async fn serve(stream: TcpStream, heads: Heads) -> Option<()> {
         "GET" => (403, format!("<Error><Code>Refused</Code>{head}</Error>")),
         "POST" if head.contains("SlowDown?uploadId") => (
             200,
-            "<CompleteMultipartUploadResult><Key>SlowDown</Key></CompleteMultipartUploadResult>".to_owned(),
+            "<CompleteMultipartUploadResult><Key>SlowDown</Key><ETag>e</ETag></CompleteMultipartUploadResult>".to_owned(),
         ),
         "POST" if head.contains("retried?uploadId") => {
             (404, "<Error><Code>NoSuchUpload</Code></Error>".to_owned())

@@ -109,13 +109,9 @@ impl Multipart {
         }
         self.wait_until_sending(0).await?;
         let completed = self.upload.as_mut().ok_or_else(interrupted)?.complete().await;
-        // `object_store` takes a success for a failure if the object's key in the response contains one of
-        // S3's error codes, as that of the topic `SlowDownEvents` does. It then retries, and its final
-        // error has one of two forms. If the error quotes a response of success, which ends with this tag,
-        // the object is complete. If it says that the upload no longer exists, only the object can tell.
-        if let Err(error) = completed
-            && !error.to_string().contains("</CompleteMultipartUploadResult>")
-        {
+        // If the response of success is lost, the retry is told that the upload no longer exists. Then only
+        // the object can tell.
+        if let Err(error) = completed {
             // No key is written twice, so an object of the right size shows that this upload has succeeded.
             let options = GetOptions::default().with_head(true);
             let stored = self.client.address.get(&self.path, options).await;
