@@ -43,6 +43,7 @@ def command(
         "java",
         *(quick_flags(version) if flags is None else flags),
         "-Djava.awt.headless=true",
+        *servers.NO_JVM_WARNINGS,
         f"-Dlog4j2.configurationFile={servers.LOG4J_CONFIG}",
         f"-Dcompat.log.level={log_level}",
         *("-cp", class_path, main),

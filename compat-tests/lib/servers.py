@@ -22,6 +22,8 @@ LOG4J_CONFIG = ROOT / "compat-tests/lib/apache-kafka/log4j2.xml"
 QUICK_START = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xlog:disable")
 QUICK_JAVAC = ("javac", *(f"-J{flag}" for flag in QUICK_START), "-proc:none")
 QUICK_MAVEN = {"MAVEN_OPTS": " ".join([*QUICK_START, os.environ.get("MAVEN_OPTS", "")])}
+# Without these, the JVM warns of Kafka's codecs and mapped files, amid the output that the tests compare.
+NO_JVM_WARNINGS = ("--enable-native-access=ALL-UNNAMED", "--sun-misc-unsafe-memory-access=allow")
 # Root needs no user namespace, and within one it could not enter the folders of other users.
 UNSHARE = ("unshare",) if os.geteuid() == 0 else ("unshare", "--map-root-user")
 APACHE_VERSION = "4.4.0"
@@ -124,7 +126,7 @@ def java_command(main_class, *arguments, heap="512m", libs=None, log_level="erro
     """The command that runs a class of Apache Kafka."""
     libs = libs or apache_libs()
     jvm_flags = quick_flags(libs) if jvm_flags is None else jvm_flags
-    return ["java", f"-Xmx{heap}", "-Djava.awt.headless=true",
+    return ["java", f"-Xmx{heap}", "-Djava.awt.headless=true", *NO_JVM_WARNINGS,
             f"-Dlog4j2.configurationFile={LOG4J_CONFIG}",
             f"-Dcompat.log.level={log_level}", *jvm_flags,
             "-cp", f"{libs}/*", main_class, *map(str, arguments)]
