@@ -34,7 +34,7 @@ impl Recorder {
         let elapsed = u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let later = |last: u64| elapsed.max(last + 1);
         let order = Ordering::SeqCst;
-        let last = self.last.fetch_update(order, order, |last| Some(later(last)));
+        let last = self.last.try_update(order, order, |last| Some(later(last)));
         later(last.unwrap_or_else(|last| last))
     }
 
