@@ -448,7 +448,7 @@ impl Sites {
         {
             note(format_args!("program {host} copies {link:?}"));
             self.judge.sites[link.to].source = Some(link.from);
-            self.launch(link, host, async |mirror| mirror.run().await.map(|never| never));
+            self.launch(link, host, async |mirror| mirror.run().await.map(drop));
         }
     }
 
