@@ -27,7 +27,7 @@ from cluster import Cluster, Kind, Node
 
 Step = str | Callable[[], object]
 
-MANUAL = servers.ROOT / "docs/reference/tools/differences.md"
+MANUAL = servers.ROOT / "docs/appendix/tool-differences.md"
 LOGIN_MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule"
 PROPERTIES = {
     **cluster.TEST_PROPERTIES,

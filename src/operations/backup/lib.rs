@@ -1,5 +1,5 @@
 //! `kavka backup` copies topics into a store of objects, and `kavka restore` brings them back.
-//! docs/reference/backup/backup-format.md describes what lies in the store. `copying/` has what both share
+//! docs/appendix/backup-format.md describes what lies in the store. `copying/` has what both share
 //! with the mirror.
 //!
 //! ```text

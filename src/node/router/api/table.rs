@@ -1,6 +1,6 @@
 //! THE ROUTER TABLE lists every API that kavka serves, with its versions, listeners and handler.
 //!
-//! ApiVersions, the router and `docs/reference/broker/requests.md` are made from it. An API is here only if
+//! ApiVersions, the router and `docs/appendix/requests.md` are made from it. An API is here only if
 //! it works in full.
 
 /// The one handler that also answers before a login.
@@ -180,7 +180,7 @@ pub fn rows(scope: ListenerScope) -> impl Iterator<Item = &'static ApiRow> {
     TABLE.iter().filter(move |row| row.is_on(scope))
 }
 
-/// Returns the table for `docs/reference/broker/requests.md`, which a test compares with it.
+/// Returns the table for `docs/appendix/requests.md`, which a test compares with it.
 #[cfg(test)]
 pub(crate) fn markdown() -> String {
     let mut text = String::from("| key | API | versions | listeners |\n| ---: | --- | --- | --- |\n");

@@ -19,10 +19,10 @@ fn rows_stay_within_what_kafka_serves() {
 
 #[test]
 fn docs_list_what_the_table_serves() {
-    let page = include_str!("../../../../docs/reference/broker/requests.md");
+    let page = include_str!("../../../../docs/appendix/requests.md");
     assert!(
         page.contains(&markdown()),
-        "docs/reference/broker/requests.md must contain this table:\n{}",
+        "docs/appendix/requests.md must contain this table:\n{}",
         markdown()
     );
 }
