@@ -3,6 +3,13 @@
 //! One clock cannot tell whether it has jumped or whether no backup has run for long. So an unusual gap
 //! between two checkpoints does not count as age. Once `--keep` has passed after the gap, the times before it
 //! are too old in either case.
+//!
+//! A gap is unusual if it exceeds all of these: the shorter of `--max-age` and `--keep`, a tenth of `--keep`,
+//! two intervals, and one minute. But gaps that repeat are a schedule, and do count as age:
+//!
+//! - A gap of up to a month, as with a weekly cron job, counts from its second occurrence. A shorter gap that
+//!   follows it within `--keep` counts too.
+//! - A longer gap counts from its third occurrence, or once two more such gaps have followed it.
 
 use std::time::Duration;
 

@@ -4,6 +4,10 @@
 //! the positions of the last checkpoint before those records. The state keeps the names of the lacking topics
 //! for each of those other topics. They count until a run has them whole, also in runs that do not choose
 //! them.
+//!
+//! Say that a run finishes `orders` while `invoices` is damaged, and a later run chooses only `orders` and
+//! adds a group. That run does not look at `invoices`, and knows no checkpoint before the damage. So the new
+//! group begins at the log start, even if `invoices` is whole by then.
 
 use std::collections::{BTreeMap, BTreeSet};
 

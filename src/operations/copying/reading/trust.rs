@@ -6,6 +6,14 @@
 //!
 //! An agreement outlasts a failed confirmation, so that an unreachable broker holds up no revocation. But the
 //! client's broker may have been cut off since, so the next success begins a new agreement.
+//!
+//! Without an agreement, a process reports a failing job, and copies only records. A mirror's new topics wait
+//! for their ACLs, `reverse` takes no topic back, and a first backup has no ACLs. A partition that seems to
+//! have lost records waits instead of stopping its topic, because its leader may be deposed.
+//!
+//! While an agreement is in doubt, configs and ACLs are still copied, although their broker may be cut off.
+//! The copier reports that, and a restore warns that its ACLs may be older. The doubt begins only when the
+//! requests to the silent broker have timed out.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;

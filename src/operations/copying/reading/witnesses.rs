@@ -8,7 +8,17 @@
 //!
 //! The lists do not tell who is behind. If broker 1 lists 1 and 2, and broker 2 lists only itself, then 1 may
 //! have missed its own fencing, or 2 may have missed the return of 1. So the client may turn to a broker on a
-//! guess, but it ignores a witness only on proof.
+//! guess, but it ignores a witness only on proof: a later election, or the ISR of a leader.
+//!
+//! Some cut-off brokers cannot be recognized:
+//!
+//! - Until the controller fences one, which takes 9 seconds by default with KRaft, it passes for healthy. If
+//!   the others become unreachable just then, a copy lacks the changes of configs and ACLs of those seconds
+//!   until they answer again.
+//! - It also passes for healthy if it lists no healthy broker, and none answers at another known address.
+//!
+//! The known addresses are the listed brokers, the bootstrap servers, and for ten minutes the brokers that
+//! were listed before. Each silent one delays a comparison by `SILENCE_MAX`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -2,6 +2,10 @@
 //!
 //! The roles are swapped here: `self.destination` is the former source, `self.source` is the promoted
 //! cluster, and `upstream` is the state of the promoted cluster.
+//!
+//! A group that cannot be read at that time keeps its offsets from before the failover, and the state does
+//! not know them. A promotion takes any offset of that group up to the point of the failover for such an old
+//! one, and replaces it.
 
 use super::reversal::Claims;
 use crate::Mirror;
