@@ -1,6 +1,6 @@
 """`kavka backup` and `kavka restore` with a directory, beside plain consumers and the disk.
 
-benches/README.md has the method.
+benches/loads.md has the method.
 """
 
 import contextlib
@@ -39,7 +39,7 @@ def peak_mib(pid: int) -> float:
     return int(words[0]) / 1024 if words else 0
 
 
-def seconds_of_tool(round: Round, size: int, name: str, *words: str | Path) -> float:
+def measure_tool(round: Round, size: int, name: str, *words: str | Path) -> None:
     free_pages.touch(size)
     began, peak = time.monotonic(), 0.0
     with running(round.system.address, name, *words) as process:
@@ -53,7 +53,6 @@ def seconds_of_tool(round: Round, size: int, name: str, *words: str | Path) -> f
     round.higher(f"{name}: throughput", "MB/s", size / MB / seconds)
     round.lower(f"{name}: CPU", "s/GB", cpu / (size / GB))
     round.lower(f"{name}: peak memory", "MiB", peak)
-    return seconds
 
 
 def seconds_of_java(system: System, topic: str, records: int) -> float:
@@ -92,12 +91,10 @@ def speed(round: Round, system: System) -> None:
         round.higher(f"{other}: throughput", "MB/s", size / MB / seconds)
     commands = {
         "backup": ["run", "--once", "--topics", topic, "--to"],
-        "restore": ["--rename", f"{topic}=restored", "--from"],
+        "restore": ["--no-groups", "--rename", f"{topic}=restored", "--from"],
     }
     for name, words in commands.items():
-        own = seconds_of_tool(round, size, name, *words, folder)
-        for other, seconds in others.items():
-            round.higher(f"{name}: ratio to {other}", "times", seconds / own)
+        measure_tool(round, size, name, *words, folder)
     with wire.Connection(system.address) as connection:
         if ends(connection, "restored", PARTITIONS) != ends(connection, topic, PARTITIONS):
             raise RuntimeError("the restored topic has other ends")
@@ -120,9 +117,9 @@ def at_rest(round: Round) -> None:
         with running(source.bootstrap, "backup", "run", "--to", folder, "--interval", interval) as process:
             if not any("It is complete" in line for line in process.stdout or ()):
                 raise RuntimeError("the backup has ended")
-            goal, stored = checkpoints() + IDLE_CHECKPOINTS, stored_bytes()
+            wanted, stored = checkpoints() + IDLE_CHECKPOINTS, stored_bytes()
             began, cpu = time.monotonic(), stat_cpu_seconds(process.pid)
-            wait_for("more checkpoints", lambda: checkpoints() >= goal, round.seconds(120) + 60)
+            wait_for("more checkpoints", lambda: checkpoints() >= wanted, round.seconds(120) + 60)
             share = (stat_cpu_seconds(process.pid) - cpu) / (time.monotonic() - began)
             hourly = (stored_bytes() - stored) / IDLE_CHECKPOINTS * CHECKPOINTS_IN_AN_HOUR
             round.lower(f"{label}: written in an hour", "MB", hourly / MB)

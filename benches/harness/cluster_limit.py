@@ -19,7 +19,13 @@ import servers
 from cluster import COMBINED, Cluster, wait_for
 from harness import free_pages, warm_up
 from harness.benches import GB, MB, Round, bench
-from harness.clusters import DURABLE_ACKS, SAMPLES, create_replicated, running_cluster
+from harness.clusters import (
+    DURABLE_ACKS,
+    SAMPLES,
+    create_replicated,
+    running_cluster,
+    switch_off_durable_acks,
+)
 from harness.systems import Report, System, generator_command, run_generator, wait_until_it_listens
 
 NODES = 3
@@ -39,7 +45,6 @@ SYNCED_CASES = {
 # The records of 1 KiB in a batch, and the megabytes of one sample.
 FULL_SPEED = {"batches of 16 KiB": (16, 300), "batches of 1 MB": (960, 500)}
 PROPERTIES = {"min.insync.replicas": 2, "log.initial.task.delay.ms": 500, "log.segment.delete.delay.ms": 500}
-# The bare program syncs only as `flush.messages` asks, and some rows show what that setting adds.
 WITHOUT_DURABLE_ACKS = {**PROPERTIES, DURABLE_ACKS: "false"}
 
 
@@ -109,7 +114,7 @@ def cluster_limit(round: Round, system: System) -> None:
         new_topic: NewTopic = partial(topic_of_bare_program, system)
         pids = []
         if system.kind != "bare":
-            cluster = stack.enter_context(running_cluster(system, [COMBINED] * NODES, WITHOUT_DURABLE_ACKS))
+            cluster = stack.enter_context(running_cluster(system, [COMBINED] * NODES, PROPERTIES))
             new_topic = partial(topic_of_brokers, system, cluster)
             pids = [node.pid for node in cluster.brokers]
         for label in filter(round.wants, FULL_SPEED):
@@ -117,6 +122,9 @@ def cluster_limit(round: Round, system: System) -> None:
         if round.wants(STEADY):
             with new_topic(PARTITIONS, False) as topic:
                 steady(round, topic)
+        # The remaining rows show what `flush.messages` adds to a node that does not sync otherwise.
+        if system.kind == "kavka" and (round.wants(STEADY_SYNCED) or round.wants(SYNCED)):
+            switch_off_durable_acks(cluster)
         if round.wants(STEADY_SYNCED):
             with new_topic(PARTITIONS, True) as topic:
                 steady_synced(round, topic)

@@ -14,6 +14,7 @@ POLL_SECONDS = 0.005
 TIMEOUT_SECONDS = 120
 # Apache Kafka ignores this setting.
 DURABLE_ACKS = "kavka.durable.acks.enable"
+BROKER_RESOURCE = 4
 
 
 @contextlib.contextmanager
@@ -39,6 +40,15 @@ def running_cluster(
         # In scripts/build-pgo, a node writes its counts when it ends, which a killed one cannot.
         if "LLVM_PROFILE_FILE" in os.environ:
             cluster.stop()
+
+
+def switch_off_durable_acks(cluster: Cluster) -> None:
+    change = {"name": DURABLE_ACKS, "value": "false"}
+    resource = {"resourceType": BROKER_RESOURCE, "resourceName": "", "configs": [change]}
+    (answer,) = cluster[1].ask("IncrementalAlterConfigs", 1, resources=[resource])["responses"]
+    if answer["errorCode"]:
+        raise RuntimeError(f"{DURABLE_ACKS} was refused: {answer}")
+    cluster.wait_for_metadata()
 
 
 def create_replicated(

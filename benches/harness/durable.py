@@ -5,20 +5,17 @@
 
 import contextlib
 import os
-import re
-import statistics
 import subprocess
 import time
 import traceback
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from cluster import COMBINED, KAVKA, Cluster, Kind
+from cluster import COMBINED, Cluster
 from harness import free_pages, warm_up
-from harness.benches import GB, MB, Round, bench, find
-from harness.cloud_topics import require_success
+from harness.benches import MB, Round, bench, find
 from harness.cluster_limit import (
     FULL_SPEED,
     IN_FLIGHT,
@@ -28,8 +25,13 @@ from harness.cluster_limit import (
     Topic,
     topic_of_brokers,
 )
-from harness.clusters import DURABLE_ACKS, SAMPLES, create_replicated, running_cluster, seconds_until
-from harness.production import cpu_seconds
+from harness.clusters import (
+    SAMPLES,
+    create_replicated,
+    running_cluster,
+    seconds_until,
+    switch_off_durable_acks,
+)
 from harness.slow_disk import SlowDisk
 from harness.systems import Report, System, generator_command, note, run_generator
 
@@ -43,9 +45,6 @@ WARM_UP_SHARE = 1 / 12
 EACH_RECORD_SYNCED = {"log.flush.interval.messages": 1}
 # This is more than a journal holds.
 MEGABYTES_BEFORE_POWER_LOSS = 200
-TURNS = 9
-BROKER_RESOURCE = 4
-OLD_BINARY = "KAVKA_OLD_BIN"
 
 
 def many_partitions(round: Round) -> int:
@@ -75,20 +74,6 @@ def on_slow_disks(system: System, nodes: int) -> Iterator[tuple[Cluster, SlowDis
         yield cluster, disk
 
 
-def running_release(
-    system: System, kind: Kind, nodes: int, properties: Mapping[str, object]
-) -> contextlib.AbstractContextManager[Cluster]:
-    def choose(cluster: Cluster) -> None:
-        for node in cluster.brokers:
-            node.kind = kind
-
-    return running_cluster(system, [COMBINED] * nodes, properties, choose)
-
-
-def old_release() -> Kind:
-    return Kind(kavka_binary=Path(os.environ[OLD_BINARY]).resolve())
-
-
 def warm(round: Round, topic: Topic, step: Callable[[], object]) -> None:
     warm_up.until_steady(round.system.kind, topic.pids, step, round.warm_up_scale * WARM_UP_SHARE)
 
@@ -103,21 +88,11 @@ def busy_partitions(round: Round, label: str) -> None:
                 writes, written_bytes = disk.writes, disk.written_bytes
                 done = step()
                 records = done["produced_records"]
-                round.higher(
-                    f"{label}: throughput (goal: 10 times Kafka's)", "records/s", records / done["seconds"]
-                )
+                round.higher(f"{label}: throughput", "records/s", records / done["seconds"])
                 round.lower(f"{label}: synced writes", "a record", (disk.writes - writes) / records)
                 round.lower(
                     f"{label}: synced bytes", "a record", (disk.written_bytes - written_bytes) / records
                 )
-
-
-def set_durable_acks(cluster: Cluster, is_on: bool) -> None:
-    change = {"name": DURABLE_ACKS, "value": str(is_on).lower()}
-    resource = {"resourceType": BROKER_RESOURCE, "resourceName": "", "configs": [change]}
-    answer = cluster[1].ask("IncrementalAlterConfigs", 1, resources=[resource])
-    require_success(f"setting {DURABLE_ACKS}", answer["responses"])
-    cluster.wait_for_metadata()
 
 
 def steady_rate(round: Round, label: str) -> None:
@@ -130,8 +105,7 @@ def steady_rate(round: Round, label: str) -> None:
             options = {"producers": 1, "batch_records": 1, "in_flight": IN_FLIGHT, "skip_ms": 500}
             return topic.run(rate=STEADY_RATE, seconds=round.seconds(SAMPLE_SECONDS), **options)
 
-        def sample(topic: Topic, case: str) -> tuple[float, float]:
-            """Returns the median wait in milliseconds, and the writes of a node in a second."""
+        def sample(topic: Topic, case: str) -> None:
             before = disk.writes
             with disk.delayed(SYNC_MS):
                 done = run(topic)
@@ -143,21 +117,16 @@ def steady_rate(round: Round, label: str) -> None:
             round.lower(
                 f"{label}, {topic.partitions:,} partitions{case}: synced writes of a node", "/s", writes
             )
-            return wait_ms, writes
 
         # The first batch of a segment costs more syncs than the later ones.
         run(many)
         run(few)
-        durable = [(sample(many, ""), sample(few, "")) for _ in range(SAMPLES)]
-        set_durable_acks(cluster, False)
-        plain_ms = statistics.median(sample(many, ", setting off")[0] for _ in range(SAMPLES))
-    for (wait_ms, writes), (_, writes_of_few) in durable:
-        round.lower(f"{label}: longer wait (goal: at most 2)", "syncs", (wait_ms - plain_ms) / SYNC_MS)
-        # A build that never syncs may have no writes at all.
-        ratio = writes / max(1, writes_of_few)
-        round.lower(
-            f"{label}: writes over those of {FEW_PARTITIONS} partitions (goal: at most 1)", "ratio", ratio
-        )
+        for _ in range(SAMPLES):
+            sample(many, "")
+            sample(few, "")
+        switch_off_durable_acks(cluster)
+        for _ in range(SAMPLES):
+            sample(many, ", setting off")
 
 
 def disk_speed(directory: Path, size: int) -> float:
@@ -202,12 +171,8 @@ def large_batches(round: Round, label: str) -> None:
             speed = done["produced_wire_bytes"] / MB / done["seconds"]
             round.higher(f"{label}: throughput", "MB/s", speed)
             round.higher(f"{label}: the disk's own speed", "MB/s", limit)
-            round.higher(f"{label}: share of that speed (goal: at least 0.8)", "ratio", speed / limit)
-            round.lower(
-                f"{label}: bytes written over those produced (goal: 1)",
-                "ratio",
-                written / done["produced_wire_bytes"],
-            )
+            times = written / done["produced_wire_bytes"]
+            round.lower(f"{label}: bytes written over those produced", "ratio", times)
 
 
 def transactions(round: Round, label: str) -> None:
@@ -224,11 +189,11 @@ def transactions(round: Round, label: str) -> None:
         with disk.delayed(SYNC_MS, writes_a_second=0):
             for producers, who in ((1, "1 producer"), (50, "50 producers")):
                 for _ in range(SAMPLES):
-                    round.higher(f"{label}, {who} (goal: 2 times Kafka's)", "/s", rate(producers))
+                    round.higher(f"{label}, {who}", "/s", rate(producers))
 
 
 def kill_under_load(cluster: Cluster, topic: Topic, size: int) -> None:
-    """Each release is killed at the same size, so that it has as much to check at its start."""
+    """The node is always killed at the same size, so that each start has as much to check."""
     command = generator(topic, "run", partitions=topic.partitions, acks=-1, seconds=120, **BUSY)
     segment = next(cluster[1].data.glob(f"{topic.name}-0/*.log"))
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as load:
@@ -249,8 +214,8 @@ def forget_boot(data: Path) -> None:
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
-def seconds_to_recover(round: Round, kind: Kind) -> float:
-    with running_release(round.system, kind, 1, {}) as cluster:
+def seconds_to_recover(round: Round) -> float:
+    with running_cluster(round.system, [COMBINED], {}) as cluster:
         topic = new_topic(round.system, cluster, many_partitions(round))
         kill_under_load(cluster, topic, round.bytes(MEGABYTES_BEFORE_POWER_LOSS))
         forget_boot(cluster[1].data)
@@ -266,47 +231,7 @@ def seconds_to_recover(round: Round, kind: Kind) -> float:
 
 def power_loss(round: Round, label: str) -> None:
     for _ in range(SAMPLES):
-        old, new = (seconds_to_recover(round, kind) for kind in (old_release(), KAVKA))
-        round.lower(f"{label}: start", "s", new)
-        round.lower(f"{label}: start of the old release", "s", old)
-        round.lower(f"{label}: longer start (goal: at most 2)", "s", new - old)
-
-
-def costs_of_turn(round: Round, system: System, cluster: Cluster) -> tuple[float, float, float, float]:
-    batch_records, megabytes = FULL_SPEED["batches of 16 KiB"]
-    with topic_of_brokers(system, cluster, PARTITIONS, False) as topic:
-        began = cpu_seconds(*topic.pids)
-        steady = topic.run_steadily(STEADY_RATE, 1.5)
-        between = cpu_seconds(*topic.pids)
-        full = topic.run(producers=4, batch_records=batch_records, bytes=round.bytes(megabytes))
-        ended = cpu_seconds(*topic.pids)
-    gigabytes = full["produced_bytes"] / GB
-    return (
-        (between - began) / steady["produced_records"],
-        steady["produce_us"]["p50"],
-        (ended - between) / gigabytes,
-        full["seconds"] / gigabytes,
-    )
-
-
-def setting_off(round: Round, label: str) -> None:
-    """Both clusters run all the time and take turns, because the machine drifts by more than the goal."""
-    system, steady = round.system, f"{STEADY_RATE:,} a second"
-    figures = (f"{steady}, CPU", f"{steady}, acknowledgement p50", "full speed, CPU", "full speed, time")
-    old_system = System("kavka", system.directory.parent / "old", system.load_binary, system.properties)
-    with (
-        running_release(system, KAVKA, NODES, {**PROPERTIES, DURABLE_ACKS: "false"}) as new_cluster,
-        running_release(old_system, old_release(), NODES, PROPERTIES) as old_cluster,
-    ):
-        turns = {"new": (system, new_cluster), "old": (old_system, old_cluster)}
-        free_pages.touch(0)
-        for turn in range(max(1, int(TURNS * round.scale))):
-            order = sorted(turns, reverse=turn % 2 == 1)
-            costs = {release: costs_of_turn(round, *turns[release]) for release in order}
-            for figure, new, old in zip(figures, costs["new"], costs["old"], strict=True):
-                round.lower(
-                    f"{label}: {figure} over the old release's (goal: at most 1.03)", "ratio", new / old
-                )
+        round.lower(f"{label}: start", "s", seconds_to_recover(round))
 
 
 ROWS = {
@@ -315,19 +240,11 @@ ROWS = {
     "large batches": large_batches,
     "transactions": transactions,
     "power loss": power_loss,
-    "setting off": setting_off,
 }
 BESIDE_APACHE_KAFKA = (busy_partitions, transactions)
-BESIDE_OLD_RELEASE = (power_loss, setting_off)
 
 
-def check_old_release(match: str) -> None:
-    labels = [label for label, row in ROWS.items() if row in BESIDE_OLD_RELEASE and re.search(match, label)]
-    if labels and not os.path.isfile(os.environ.get(OLD_BINARY, "")):
-        raise SystemExit(f"{OLD_BINARY} must name a binary of kavka 0.3.0 for: {', '.join(labels)}")
-
-
-@bench("durable", rounds=1, seconds=420, systems=("apache", "kavka"), starts=True)
+@bench("durable", rounds=1, seconds=330, systems=("apache", "kavka"), starts=True)
 def durable(round: Round, system: System) -> None:
     """What durable acknowledgements cost, beside Apache Kafka with syncs, the disk and kavka without them."""
     for label, row in ROWS.items():

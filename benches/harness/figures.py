@@ -70,11 +70,11 @@ def table_rows(figures: Figures) -> Rows:
     return rows
 
 
-def markdown(rows: Rows, aligned: bool = True) -> str:
+def markdown(rows: Rows) -> str:
     columns = {column: None for of_bench in rows.values() for cells in of_bench.values() for column in cells}
     lines = [["", *columns], ["---"] * (len(columns) + 1)]
     for bench, of_bench in rows.items():
         lines.append([f"**{bench}**"] + [""] * len(columns))
         lines += [[name, *(cells.get(column, "") for column in columns)] for name, cells in of_bench.items()]
-    widths = [max(map(len, column)) if aligned else 0 for column in zip(*lines, strict=True)]
+    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     return "\n".join(f"| {' | '.join(map(str.ljust, line, widths, strict=True))} |" for line in lines)

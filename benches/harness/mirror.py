@@ -1,6 +1,6 @@
 """`kavka mirror` beside MirrorMaker 2, whose figures stand in the column "Kafka".
 
-Each copies from one kavka node to another. benches/README.md has the method.
+Each copies from one kavka node to another. benches/loads.md has the method.
 """
 
 import contextlib

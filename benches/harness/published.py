@@ -1,39 +1,177 @@
-"""Writes the published table and chart. A run replaces both whole, so that all their rows can be compared."""
+"""The run of `scripts/bench --publish`, and the tables that it writes into the manual.
 
-import re
-from collections.abc import Sequence
-from pathlib import Path
-
-from harness.chart import svg
-from harness.figures import LEGEND, Rows, markdown
-
-# `scale` is last, because ext4 is slow to create files after its deletions.
-BENCHES = ("production", "startup", "produce", "fetch", "tiered", "cluster", "guards", "share", "scale")
-ROUNDS = 3
-# To keep the table short, it omits these figures of a bench. Other rows say much the same.
-OMITTED = {
-    "startup": r"^start: CPU|proportional",
-    "tiered": r"^S3.*CPU",
-    "scale": r"^(creating|stopping|starting|deleting) 10,000 |: end to end p99",
-}
-
-INTRODUCTION = f"""# Benchmark results
-
-`scripts/bench --publish` writes this page.
-[Performance](../../docs/reference/broker/performance.md) explains the method.
-{LEGEND} "limit" is the bare program, which only moves the bytes.
+A run replaces all tables, so that the page never mixes the figures of two runs.
 """
 
+import re
+import statistics
+from argparse import Namespace
+from collections.abc import Sequence
 
-def is_shown(bench: str, figure: str) -> bool:
-    return bench not in OMITTED or not re.search(OMITTED[bench], figure)
+from harness.figures import Figures, number, ratio
+from harness.systems import ROOT, note
+
+PAGE = ROOT / "docs" / "reference" / "broker" / "performance.md"
+MINUTES = 35
+BOTH, ALONE = "apache,kavka", "kavka"
+# The systems and the loads of each bench. The most important come first, because the time may run out.
+# Apache Kafka takes part only with its full warm-up, or where a cold start is what is measured.
+# The bare program is left out, because it does not sync and so is no limit for durable acknowledgements.
+BENCHES = {
+    "production": (BOTH, "^(Java|librdkafka), zstd"),
+    "startup": (BOTH, ""),
+    "produce": (BOTH, "1 KiB$"),
+    "fetch": (BOTH, "1 KiB(, 10 consumers)?$"),
+    # It comes before the benches that delete many files, after which ext4 is slow to create files.
+    "partitions": (ALONE, ""),
+    "cluster": (BOTH, "^batches"),
+    # This bench runs Apache Kafka's tools against a node of kavka.
+    "tools": (ALONE, "list topics|describe a group|produce one record"),
+    "mirror": (ALONE, "speed of kavka"),
+    "backup": (ALONE, "speed"),
+    "checks": (ALONE, "zstd, full speed"),
+    "durable": (ALONE, "steady rate|transactions"),
+    "cloud": (ALONE, "^2 ms, (no work|creation|later rolls|purges|fail-over)"),
+    "registry": (ALONE, "look-ups"),
+    "console": (ALONE, "pages"),
+    "guards": (ALONE, ""),
+}
+
+# The rows of each table of the page: the text of a row, by the bench and the name of its figure.
+TABLES: dict[str, dict[tuple[str, str], str]] = {
+    "production": {
+        **{
+            ("production", f"{client}, zstd, {figure}"): f"{client}: {text}"
+            for client in ("Java", "librdkafka")
+            for figure, text in (
+                ("5,000 a second: CPU", "CPU for a record, at 5,000 a second"),
+                ("5,000 a second: end to end p99", "p99 from producer to consumer at that rate"),
+                ("full speed: throughput", "records at full speed"),
+                ("full speed: CPU", "CPU for a record at full speed"),
+            )
+        },
+        ("production", "resident memory of the three nodes"): "memory of the three nodes",
+    },
+    "one node": {
+        ("startup", "start to first acknowledged record"): "from the start to the first acknowledged record",
+        ("startup", "idle: resident memory"): "memory when idle",
+        ("startup", "program (jars without the JVM)"): "size of the program, or of the jars without the JVM",
+        ("produce", "produce 1 KiB: throughput"): "four producers: throughput",
+        ("produce", "produce 1 KiB: CPU"): "four producers: CPU",
+        ("fetch", "fetch 1 KiB: throughput"): "one consumer: throughput",
+        ("fetch", "fetch 1 KiB: CPU"): "one consumer: CPU",
+        ("fetch", "fetch 1 KiB, 10 consumers: throughput"): "ten consumers: throughput",
+        ("fetch", "fetch 1 KiB, 10 consumers: CPU"): "ten consumers: CPU",
+    },
+    "three replicas": {
+        ("cluster", figure): figure
+        for size in ("16 KiB", "1 MB")
+        for figure in (f"batches of {size}: throughput", f"batches of {size}: CPU")
+    },
+    "partitions": {
+        ("partitions", "10000 partitions: created in"): "time to create 10,000 partitions",
+        ("partitions", "10000 partitions: resident memory"): "memory of the node with them",
+    },
+    "durable": {
+        ("durable", "steady rate, 1,000 partitions: acknowledgement p50"): "median wait for `acks=all`",
+        ("durable", "steady rate, 1,000 partitions, setting off: acknowledgement p50"): (
+            "median wait with `kavka.durable.acks.enable=false`"
+        ),
+        ("durable", "transactions, 1 producer"): "transactions of one producer",
+        ("durable", "transactions, 50 producers"): "transactions of 50 producers together",
+    },
+    "cloud": {
+        ("cloud", "2 ms, no work: longest wait"): "longest wait without other work",
+        ("cloud", "2 ms, creation of topics: longest wait"): "while the partitions are created",
+        ("cloud", "2 ms, later rolls: longest wait"): "while they all roll a segment",
+        ("cloud", "2 ms, purges: longest wait"): "while DeleteRecords shortens them all",
+        ("cloud", "2 ms, fail-over: longest wait"): "while another node shuts down",
+        ("cloud", "2 ms, from a clean stop until its partitions take records"): (
+            "time from that node's SIGTERM until its partitions take records again"
+        ),
+    },
+    "checks": {
+        ("checks", f"{form}, zstd, full speed, values.{mode}: more than with no list"): f"more CPU for {text}"
+        for form, mode, text in (
+            ("Avro", "id", "checking only the schema's id"),
+            ("Avro", "full", "checking Avro in full"),
+            ("Protobuf", "full", "checking Protobuf in full"),
+            ("JSON", "full", "checking JSON Schema in full"),
+        )
+    },
+    "guards": {
+        ("guards", f"{load}: CPU with / without ACLs and quotas"): f"CPU to {load}, compared with none"
+        for load in ("produce", "fetch")
+    },
+    "tools": {
+        ("tools", "list topics"): "`topics --list`",
+        ("tools", "describe a group"): "`consumer-groups --describe`",
+        ("tools", "produce one record"): "`console-producer` with one record",
+    },
+    "mirror": {
+        ("mirror", "a backlog: throughput"): "throughput with a backlog",
+        ("mirror", "a backlog: CPU"): "CPU with a backlog",
+        ("mirror", "500 records a second: median lag"): "median lag at 500 records a second",
+    },
+    "backup": {
+        ("backup", figure): figure
+        for figure in (
+            *(f"{it}: {what}" for it in ("backup", "restore") for what in ("throughput", "peak memory")),
+            "the disk: throughput",
+        )
+    },
+    "registry": {
+        ("registry", "alone: until ready"): "from the start until it answers",
+        ("registry", "alone: resident memory"): "memory",
+        ("registry", "look-ups by id: for a second of CPU"): "look-ups by id, for each core that it uses",
+    },
+    "console": {
+        ("console", "pages: ./"): "the overview",
+        ("console", "pages: topics"): "the list of topics",
+        ("console", "pages: broker-restart?id=1"): "the check whether a broker can restart",
+    },
+}
+UNITS = {"us/record": "µs", "records/s": "a second", "/s": "a second", "1/s": "a second", "ratio": "times"}
 
 
-def publish(rows: Rows, caption: str, remarks: Sequence[str], directory: Path) -> None:
-    shown = {
-        bench: {figure: cells for figure, cells in of_bench.items() if is_shown(bench, figure)}
-        for bench, of_bench in rows.items()
-    }
-    paragraphs = [INTRODUCTION.rstrip(), caption, *remarks, markdown(shown, aligned=False)]
-    (directory / "table.md").write_text("\n\n".join(paragraphs) + "\n")
-    (directory / "chart.svg").write_text(svg(shown, "table.md names the machine and the date"))
+def options_of(bench: str, options: Namespace) -> Namespace:
+    only, match = BENCHES[bench]
+    return Namespace(**vars(options) | {"only": only, "match": match})
+
+
+def cell(values: Sequence[float], unit: str) -> str:
+    least, greatest = number(min(values)), number(max(values))
+    median = f"{number(statistics.median(values))} {UNITS.get(unit, unit)}"
+    return median if least == greatest else f"{median} ({least} to {greatest})"
+
+
+def table(figures: Figures, rows: dict[tuple[str, str], str]) -> str:
+    """A row that the run has not measured is left out."""
+    found = {key[:2]: (key[2], by_system) for key, by_system in figures.values.items()}
+    lines = []
+    for (bench, figure), text in rows.items():
+        unit, by_system = found.get((bench, figure), ("", {}))
+        is_compared = BENCHES[bench][0] == BOTH or bench == "tools"
+        if "kavka" not in by_system or (is_compared and "apache" not in by_system):
+            note(f"not measured, so not published: {bench}, {figure}")
+        elif is_compared:
+            apache, kavka = by_system["apache"], by_system["kavka"]
+            lines.append([text, cell(apache, unit), cell(kavka, unit), ratio(kavka, apache)])
+        elif margin := found.get((bench, f"{figure.partition(':')[0]}: give or take")):
+            lines.append([text, f"{by_system['kavka'][0]:z.0f} ± {margin[1]['kavka'][0]:.0f} {unit}"])
+        else:
+            lines.append([text, cell(by_system["kavka"], unit)])
+    if not lines:
+        return "The run did not measure this."
+    titles = ["kavka"] if len(lines[0]) == 2 else ["Apache Kafka", "kavka", "kavka / Apache Kafka"]
+    head = [["what is measured", *titles], ["---", *["---:"] * len(titles)]]
+    return "\n".join(f"| {' | '.join(line)} |" for line in head + lines)
+
+
+def publish(figures: Figures, conditions: Sequence[str]) -> None:
+    """Replaces what stands between each `<!-- bench: NAME -->` and the next `<!-- end -->`."""
+    parts = {name: table(figures, rows) for name, rows in TABLES.items()}
+    parts["conditions"] = "\n".join(f"- {line}" for line in conditions)
+    marked = re.compile(r"(<!-- bench: ([a-z ]+) -->).*?(<!-- end -->)", re.DOTALL)
+    PAGE.write_text(marked.sub(lambda it: f"{it[1]}\n\n{parts[it[2]]}\n\n{it[3]}", PAGE.read_text()))
+    note(f"written: {PAGE}")

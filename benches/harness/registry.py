@@ -264,6 +264,8 @@ def registry(round: Round, system: System) -> None:
                 asyncio.run(crowd(round, port, count))
                 round.lower("alone: resident memory after the clients", "MiB", memory_bytes(pid)[0] / 2**20)
 
+    if not round.wants("refusals"):
+        return
     system.stop()
     began = time.monotonic()
     system.spawn([*system.command(), "--override", f"kavka.schema.registry.listener=127.0.0.1:{port}"])

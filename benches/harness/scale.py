@@ -1,4 +1,4 @@
-"""The bench of many partitions. It compares kavka with itself at a smaller size, so each goal is a ratio."""
+"""The bench of many partitions. It compares kavka with itself at a smaller size."""
 
 import contextlib
 import json

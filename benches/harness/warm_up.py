@@ -18,8 +18,10 @@ FALL = 0.03
 COMPILER_SHARE_MAX = 0.05
 COMPILER_NICENESS = -10
 
-# For each warm-up of JVMs so far, whether it became steady.
-outcomes: list[bool] = []
+# The bench that is running.
+bench_name = ""
+# For each warm-up of JVMs so far, its bench and whether it became steady.
+outcomes: list[tuple[str, bool]] = []
 
 
 def compiler_threads(pids: Sequence[int]) -> Iterator[int]:
@@ -56,7 +58,7 @@ def until_steady(kind: str, pids: Sequence[int], step: Callable[[], object], sca
     """Repeats `step`, a fixed amount of work, until its CPU stops falling. Native programs run it once."""
     if kind == "apache":
         with compilers_first(pids):
-            outcomes.append(_warm_jvms(pids, step, min(1, scale)))
+            outcomes.append((bench_name, _warm_jvms(pids, step, min(1, scale))))
     else:
         step()
     # Otherwise the system that warmed up longer would be measured while the kernel writes its data back.
@@ -84,4 +86,8 @@ def remarks() -> list[str]:
     """What a reader of the figures must know about the warm-ups."""
     if not outcomes:
         return []
-    return [f"Of {len(outcomes)} warm-ups of Apache Kafka, {sum(outcomes)} became steady."]
+    unsteady = [f"`{name}`" for name, is_steady in outcomes if not is_steady]
+    text = f"Of {len(outcomes)} warm-ups of Apache Kafka, {len(outcomes) - len(unsteady)} became steady."
+    if unsteady:
+        text += f" The rest were in {', '.join(dict.fromkeys(unsteady))}, where the figures may favour kavka."
+    return [text]
