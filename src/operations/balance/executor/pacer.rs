@@ -28,7 +28,7 @@ const RATE_MIN: u64 = 4 * MIB;
 const RATE_MAX: u64 = 8192 * MIB;
 /// Brokers tell the waits of the last three seconds, so a step sees only those under the present rate.
 const STEP: Duration = Duration::from_secs(4);
-/// The step while nothing is written to the cluster.
+/// The step while nothing is written to the cluster. Such a step raises the rate fourfold.
 const IDLE_STEP: Duration = Duration::from_secs(1);
 /// The time between two rises if no broker tells waits. An ISR takes long to show that a replica lags.
 const BLIND_STEP: Duration = Duration::from_secs(16);

@@ -17,9 +17,13 @@ use kavka_concepts::node_report::CONSOLE_CLIENT_ID;
 
 /// What has lasted less than this, and less than the patience, may be a start.
 const START_MS: i64 = 45_000;
+/// An application leaks if this many of its producers have written only for a moment and were then closed or
+/// fell silent, or if its new producer ids exceed its open connections by this many.
 const SPENT_PRODUCERS_MIN: u32 = 60;
-/// These two are at one broker, where each instance may have several connections.
+/// These two are at one broker, where each instance may have several connections. This many silent ones are a
+/// leak if they are three quarters of the growth.
 const UNUSED_CONNECTIONS_MIN: u32 = 120;
+/// A growth by this many is a leak even if they are in use, once it has lasted twice as long as a start.
 const CONNECTIONS_MIN: u32 = 400;
 /// Unless it resembles another, a topic is named only at this age, and while it is in use.
 const YOUNG_MS: i64 = 3_600_000;
@@ -200,7 +204,8 @@ fn one_sided_topic(
 }
 
 /// The name that a slip of the hand may have turned into `topic`. Names that differ only in their digits
-/// belong to a series.
+/// belong to a series. Besides case and the kind of separator, one slip in four letters is allowed, and two
+/// in all.
 fn most_similar<'a>(topic: &str, others: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let plain = |name: &str| name.to_lowercase().replace(['_', '-'], ".");
     let letters = |name: &str| name.replace(|it: char| it.is_ascii_digit(), "");

@@ -2,6 +2,16 @@
 //!
 //! The members also differ during a rolling deployment. But that rebalances the group at each step, so a
 //! group is judged only once it has been calm for a while.
+//!
+//! Members seem to be of two applications if they differ in their topics or in their names. The names are the
+//! words of a client id, such as `billing` in `app-billing-1`.
+//!
+//! - On one host, members differ if their first names do.
+//! - On different hosts, a client id may be just the host's name. So members differ only if they share no
+//!   name, and one of the ids is clearly no host's name: a library's default, an id whose first name is in
+//!   the group id, an id that two hosts use, or the name of a pod of a Kubernetes deployment.
+//! - If members with the same name differ in only some of their topics, a new version may be rolling out. The
+//!   group is then reported only after the whole patience.
 
 use std::collections::{BTreeSet, HashMap};
 

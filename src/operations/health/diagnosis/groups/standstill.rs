@@ -114,7 +114,8 @@ fn standing(case: &Case<'_>, group: &GroupLag, backlogs: &[Backlog]) -> Option<F
 }
 
 /// The partitions in which a group is far behind, while it keeps up in most others that its members hold.
-/// This also works with Apache Kafka, which does not tell since when an offset stands.
+/// This also works with Apache Kafka, which does not tell since when an offset stands. The lag must stand out
+/// in its group, and the next record must be older than the patience and twice as old as the newest one.
 fn stuck(case: &Case<'_>, group: &GroupLag, backlogs: &[Backlog]) -> Vec<Finding> {
     let suspects = backlogs.iter().filter(|it| {
         case.is_overdue(it.age_ms) && it.has_much_younger_end() == Some(true) && !stands_still(case, it)

@@ -11,6 +11,7 @@ use crate::diagnosis::wording::named;
 use crate::overview::BrokerState;
 use kavka_concepts::node_report::{Delays, REPLICA_LATE_MS, TIMER_LATE_MS, TroubleKind};
 
+/// A broker pauses or lacks processor time if this share of its probes begin late or fall into a pause.
 const LATE_TIMERS_PERCENT_MIN: u32 = 25;
 /// A sound disk is often late under a heavy load, so this is higher.
 const LATE_SYNCS_PERCENT_MIN: u32 = 50;
