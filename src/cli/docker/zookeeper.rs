@@ -2,6 +2,10 @@
 //!
 //! That advice is never given while a folder may hold the broker's data, because the new cluster would not
 //! serve it. The message quotes no value but those that it asks the user to set.
+//!
+//! The advice is also left out if the keys come from flags or from Bitnami's mounted file, if
+//! `controller.listener.names` is set as in a migration, or if clients could gain permissions by the change.
+//! A volume at /var/lib/kafka counts as data, because the image's own volume hides its folder `data`.
 
 use std::collections::BTreeSet;
 
