@@ -36,7 +36,7 @@ BACKUP = S3 | {"name": "main"}
 SHARED = {"extraVolumes": [CLAIM], "extraVolumeMounts": [MOUNT]}
 
 # Values, and the digest of their StatefulSets. With any other StatefulSets, an upgrade of the chart alone
-# would roll the pods, which needs a step in upgrading.md.
+# would roll the pods, which needs a step in CHANGELOG.md.
 RELEASED: list[tuple[Values, str]] = [
     ({}, "9db29b31d915748b"),
     (EVERYTHING, "4dc09096bbaa9d43"),
