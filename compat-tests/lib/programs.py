@@ -53,9 +53,9 @@ def node_command(family: Path, script: Path) -> list[object]:
 
 
 def released_binary(commit: str) -> Path:
-    """The program that KAVKA_RELEASED_BIN names, or else a build of the commit."""
-    if given := os.environ.get("KAVKA_RELEASED_BIN"):
-        return Path(given)
+    """The program that KAVKA_RELEASED_BIN_<commit> names, or else a build of the commit."""
+    if given := os.environ.get(f"KAVKA_RELEASED_BIN_{commit}"):
+        return Path(given).resolve(strict=True)
     binary = CACHE / f"kavka-{commit}"
     if not binary.exists():
         CACHE.mkdir(parents=True, exist_ok=True)

@@ -1,20 +1,29 @@
-"""Rolls a running cluster from the last release to this kavka and back, under the load of a takeover.
+"""Rolls a running cluster from earlier releases to this kavka and back, under the load of a takeover.
 
-Its mirror, the mirror's destination and its backup change their version too.
-KAVKA_RELEASED_BIN names the release's binary. Without it, the release is built from git's history.
+Its mirror, the mirror's destination and its backup change their version too. The roll from the last release
+runs the commands in CHANGELOG.md. The argument is a release, or `all`.
 """
 
 import contextlib
+import functools
+import re
+import sys
+import time
+from collections.abc import Callable, Iterator, Sequence
 
 import replicas
+import servers
 from clients import Clients
-from cluster import KAVKA, TEST_PROPERTIES, Cluster, Kind, Node
+from cluster import KAVKA, PATIENCE_SECONDS, TEST_PROPERTIES, Cluster, Kind, Node
 from history import history_binary
+from manual import Shell
 from programs import released_binary
 from results import check, finish
 from rolled_copies import RolledCopies
 
-RELEASE = "45adf4c"
+# The changelog's entry for THIS_RELEASE has the steps from LAST_RELEASE and back.
+THIS_RELEASE, LAST_RELEASE = "0.4.0", "0.3.0"
+COMMITS = {"0.3.0": "5a5acf9", "0.2.0": "45adf4c"}
 PROPERTIES = {
     **TEST_PROPERTIES,
     "leader.imbalance.check.interval.seconds": 1,
@@ -25,14 +34,90 @@ PROPERTIES = {
 }
 
 
-def roll(cluster: Cluster, clients: Clients, kind: Kind, name: str) -> None:
+class Steps:
+    """The numbered steps under a heading of the changelog. Each begins with its title in bold."""
+
+    def __init__(self, heading: str) -> None:
+        text = (servers.ROOT / "CHANGELOG.md").read_text()
+        entry = text.split(f"\n## {THIS_RELEASE}\n")[1].split("\n## ")[0]
+        section = entry.split(f"\n### {heading}\n")[1].split("\n### ")[0]
+        introduction, *steps = re.split(r"^\d+\. \*\*", section, flags=re.MULTILINE)
+        assert "```" not in introduction, f"'{heading}' has a block outside of its steps"
+        self._left = steps
+
+    def take(self, title: str) -> list[str]:
+        """Returns the commands of the next step, which must have this title."""
+        step = self._left.pop(0)
+        assert step.startswith(title), f"the changelog's next step is not '{title}', but: {step}"
+        blocks = re.findall(r"```sh\n(.*?)\n *```", step, re.DOTALL)
+        return [line.strip() for block in blocks for line in block.splitlines()]
+
+    def take_without_commands(self, title: str) -> None:
+        assert not self.take(title), f"the commands of '{title}' are never run"
+
+    def expect_end(self) -> None:
+        assert not self._left, f"these steps of the changelog are never taken: {self._left}"
+
+
+class Operator:
+    """Runs the changelog's commands on the machines of one cluster."""
+
+    def __init__(self, cluster: Cluster, binaries: dict[str, str]) -> None:
+        self._cluster = cluster
+        self._shells = {node.id: Shell(cluster, node) for node in cluster.brokers}
+        for shell in self._shells.values():
+            shell.variables |= {**binaries, "ID": str(shell.node.id), "NODE": shell.node.address}
+
+    def on_each_node(self, commands: Sequence[str]) -> None:
+        for node in self._cluster.brokers:
+            for command in commands:
+                self._run(node, command)
+
+    def on_one_node(self, commands: Sequence[str]) -> str:
+        return "".join(self._run(self._cluster.brokers[0], command) for command in commands)
+
+    def restart(self, commands: Sequence[str], kind: Kind, node: Node, is_killed: bool = False) -> None:
+        for command in commands:
+            if is_killed and command.startswith("kill "):
+                self._cluster.kill(node.id)
+            else:
+                self._run(node, command)
+        node.kind = kind
+
+    def expect_version(self, commands: Sequence[str], version: str) -> None:
+        printed = self.on_one_node(commands)
+        assert re.search(rf"^Versions: kavka {re.escape(version)} on [^;\n]*$", printed, re.MULTILINE), (
+            f"not all nodes run {version}"
+        )
+
+    def _run(self, node: Node, command: str) -> str:
+        deadline = time.monotonic() + PATIENCE_SECONDS
+        while True:
+            print(f"node {node.id}$ {command}", flush=True)
+            try:
+                printed = self._shells[node.id].run(command)
+            except AssertionError:
+                # A topic that the load is just creating can look like trouble, so an operator looks again.
+                if " status " not in command or time.monotonic() > deadline:
+                    raise
+                time.sleep(1)
+            else:
+                print(printed, end="", flush=True)
+                return printed
+
+
+def roll(
+    cluster: Cluster,
+    clients: Clients,
+    nodes: Sequence[Node],
+    name: str,
+    restart: Callable[[Node, bool], None],
+) -> None:
     """The last node is killed instead of stopped, so that the other version has to recover its logs."""
-    for node in cluster.brokers:
-        is_killed = node is cluster.brokers[-1]
+    for node in nodes:
+        is_killed = node is nodes[-1]
         clients.begin_step(f"node {node.id} to {name}", kills=is_killed)
-        if is_killed:
-            cluster.kill(node.id)
-        cluster.exchange(node.id, kind)
+        restart(node, is_killed)
         cluster.wait_for_metadata()
         for topic in node.ask("Metadata", 12, topics=None)["topics"]:
             if topic["name"].startswith(("load-", "__")):
@@ -45,8 +130,9 @@ def roll(cluster: Cluster, clients: Clients, kind: Kind, name: str) -> None:
         clients.wait_for_progress()
 
 
-def there_and_back() -> None:
-    released = Kind(kavka_binary=released_binary(RELEASE))
+@contextlib.contextmanager
+def clusters_of(released: Kind) -> Iterator[tuple[Cluster, Cluster, RolledCopies]]:
+    """Yields a cluster, its mirror's destination and its copies. In the end it compares all their records."""
     history_binary()
     with (
         Cluster([Node(node_id, released) for node_id in (1, 2, 3)], properties=PROPERTIES) as cluster,
@@ -54,17 +140,7 @@ def there_and_back() -> None:
     ):
         copies = RolledCopies(cluster, standby)
         try:
-            with contextlib.closing(Clients(cluster, ["classic", "consumer"])) as clients:
-                clients.wait_for_progress()
-                with copies.running(released):
-                    roll(cluster, clients, KAVKA, "this version")
-                    standby.exchange(1, KAVKA)
-                with copies.running(KAVKA):
-                    roll(cluster, clients, released, RELEASE)
-                    standby.exchange(1, released)
-                with copies.running(released):
-                    clients.wait_for_progress()
-                    report = clients.judge()
+            yield cluster, standby, copies
             copies.expect_complete(released)
             replicas.compare_topics(cluster)
             replicas.compare_metadata_logs(cluster)
@@ -72,11 +148,105 @@ def there_and_back() -> None:
                 assert "panicked" not in node.log(), f"node {node.id} has panicked"
         except Exception:
             print(f"The cluster in {cluster.directory}:\n{cluster.log_tail()}")
+            print(f"The mirror's destination in {standby.directory}:\n{standby.log_tail()}")
             raise
-    for line in [f"from {RELEASE} and back: nothing is lost, doubled or reordered", *report]:
+
+
+@contextlib.contextmanager
+def load_on(cluster: Cluster) -> Iterator[Clients]:
+    with contextlib.closing(Clients(cluster, ["classic", "consumer"])) as clients:
+        clients.wait_for_progress()
+        yield clients
+
+
+def there_and_back_by_the_changelog(released: Kind) -> list[str]:
+    binaries = {"NEW": str(servers.kavka_binary()), "OLD": str(released.kavka_binary)}
+    with (
+        clusters_of(released) as (cluster, standby, copies),
+        load_on(cluster) as clients,
+        copies.as_services(binaries) as (mirror, backup),
+    ):
+        source, destination = Operator(cluster, binaries), Operator(standby, binaries)
+
+        def restart_copies(steps: Steps, version: str) -> None:
+            clients.begin_step(f"mirror and backup to {version}")
+            mirror.follow(steps.take("Restart each mirror"))
+            backup.follow(steps.take("Restart each backup"))
+            status = steps.take("Check each cluster")
+            source.expect_version(status, version)
+            destination.expect_version(status, version)
+
+        steps = Steps(f"Upgrade from {LAST_RELEASE}")
+        node_check = steps.take("Check each node")
+        source.on_each_node(node_check)
+        steps.take_without_commands("Prepare the machines and the files")
+        # Of the changelog's tables, only the row for a copy with fewer replicas applies.
+        copies.choose_one_replica()
+        restart = steps.take("Roll the nodes")
+        active = cluster.active_controller()
+        nodes = sorted(cluster.brokers, key=lambda node: node.id == active)
+        roll(cluster, clients, nodes, THIS_RELEASE, functools.partial(source.restart, restart, KAVKA))
+        steps.take_without_commands("Upgrade each mirror's destination")
+        destination.on_each_node(node_check)
+        destination.restart(restart, KAVKA, standby[1])
+        restart_copies(steps, THIS_RELEASE)
+        source.on_one_node(steps.take("Switch self-healing on"))
+        steps.expect_end()
+        clients.wait_for_progress()
+
+        steps = Steps(f"Go back to {LAST_RELEASE}")
+        healing_off = steps.take("Switch self-healing off")
+        source.on_one_node(healing_off)
+        steps.take_without_commands("Prepare the files")
+        restart = steps.take("Roll the nodes back")
+        nodes.reverse()
+        roll(cluster, clients, nodes, LAST_RELEASE, functools.partial(source.restart, restart, released))
+        steps.take_without_commands("Take each mirror's destination back")
+        destination.on_one_node(healing_off)
+        destination.restart(restart, released, standby[1])
+        restart_copies(steps, LAST_RELEASE)
+        steps.expect_end()
+        clients.wait_for_progress()
+        return clients.judge()
+
+
+def there_and_back(released: Kind, release: str) -> list[str]:
+    with clusters_of(released) as (cluster, standby, copies), load_on(cluster) as clients:
+
+        def exchange(kind: Kind, node: Node, is_killed: bool) -> None:
+            if is_killed:
+                cluster.kill(node.id)
+            cluster.exchange(node.id, kind)
+
+        with copies.running(released):
+            roll(cluster, clients, cluster.brokers, THIS_RELEASE, functools.partial(exchange, KAVKA))
+            standby.exchange(1, KAVKA)
+        with copies.running(KAVKA):
+            roll(cluster, clients, cluster.brokers, release, functools.partial(exchange, released))
+            standby.exchange(1, released)
+        with copies.running(released):
+            clients.wait_for_progress()
+            return clients.judge()
+
+
+def roll_from(release: str) -> None:
+    released = Kind(kavka_binary=released_binary(COMMITS[release]))
+    if release == LAST_RELEASE:
+        report = there_and_back_by_the_changelog(released)
+    else:
+        report = there_and_back(released, release)
+    for line in [f"from {release} and back: nothing is lost, doubled or reordered", *report]:
         print(f"REPORT\t{line}", flush=True)
 
 
-if __name__ == "__main__":
-    check("released", f"roll from {RELEASE} and back", there_and_back)
+def main(choice: str) -> None:
+    if choice not in ("all", *COMMITS):
+        sys.exit(f"cannot roll from {choice}; the choices are all, {', '.join(COMMITS)}")
+    for release in COMMITS:
+        if choice in ("all", release):
+            check("released", f"roll from {release} and back", functools.partial(roll_from, release))
     finish()
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])
