@@ -8,6 +8,11 @@
 //!
 //! Invariants: one thread at a time cleans a log. A cleaning stops before the last stable offset, the active
 //! segment, and any segment younger than `min.compaction.lag.ms`.
+//!
+//! Retention goes on during a cleaning, but deletes the files only when the cleaning has ended. It deletes
+//! them earlier if the disk is full, if all segments of the cleaning have expired, or if the retention is
+//! changed. After a start or such a change, a log with expired segments is not cleaned before the next check
+//! of retention has deleted them.
 
 use std::collections::{HashMap, HashSet};
 use std::io;

@@ -3,6 +3,9 @@
 //! No checksum covers `leader-epoch-checkpoint` or a batch's epoch, and a wrong epoch would make sound
 //! followers truncate. So the inventory decides as far as it reaches. Without one, the file is compared with
 //! the last batches. Above the recovery point only the batches are left, and must agree with each other.
+//!
+//! So after a crash, a flipped bit goes unnoticed if it raises the epoch of the log's last batch, or changes
+//! that of an epoch's first batch to another possible one.
 
 use std::ops::Range;
 

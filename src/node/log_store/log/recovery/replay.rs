@@ -2,6 +2,10 @@
 //!
 //! No power loss can have torn a segment that was flushed, that the inventory lists with its size, or that is
 //! closed and in an intact directory. Such a segment counts as whole.
+//!
+//! After a crash, a flipped bit that raises the offset of the log's last batch can go unnoticed. That needs a
+//! batch that no checkpoint has reached, and either a rise below `UNLIKELY_GAP_MIN` or a log that is
+//! compacted or mirrored.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -7,6 +7,10 @@
 //! longest. Early fencing must keep that order. A follower whose machine has lost power is silent and still
 //! unfenced; if its leader were fenced before it, it would be elected and waited for. So each peer of a dead
 //! broker must first show life, or be found dead too.
+//!
+//! A new process with a log directory of the old one does not prove a restart, because a cloned disk has the
+//! same directory id. Only refused connections show that the old process is gone. That is why a starting
+//! broker refuses connections until it is registered.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

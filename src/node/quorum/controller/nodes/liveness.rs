@@ -15,6 +15,10 @@
 //! A broker that is found dead may still be alive, and it leaves the ISR earlier than in Apache Kafka. That
 //! is safe only if the controller compares the replicas' logs when none is known to be complete. So the
 //! broker and all voters must be signed. `early_fencing.rs` decides what follows from the evidence.
+//!
+//! The bystanders are the other unfenced brokers that this controller has reached before, or the other voters
+//! if there is no such broker. A controller registers its signature only from `metadata.version` 3.7-IV0 on,
+//! so below that level only a quorum of one voter acts on the evidence.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -10,6 +10,9 @@
 //!
 //! A voter that has never had records cannot tell whether it is new, so it helps to found a quorum until it
 //! hears of any record. It also elects a last copy, whose owner has seen that a majority has lost its logs.
+//!
+//! To count for a commit, a voter on probation needs the epochs of both other voters of three, or of three
+//! other voters of five.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -9,6 +9,11 @@
 //! away. So the value's tombstone stays on the leader for at least `delete.retention.ms` more, and the copy
 //! reaches it. That holds only if the copy makes no long pause and does not fall behind, as it can under a
 //! throttle. And it holds only for one leader, because each replica cleans by itself.
+//!
+//! A topic's `cleanup.policy` may have become `delete` while the follower was away. A gap then counts only
+//! with a sign of compaction: the follower's own cleaner has worked on the log, or a fetched batch lacks some
+//! of its records. The gap could also be damage, so the old log stays as a stray. A tiered topic is never
+//! fetched anew because of a gap.
 
 use bytes::Bytes;
 use kavka_io::clock::MonotonicMs;

@@ -13,6 +13,12 @@
 //! up a batch still learns of the gap.
 //!
 //! A batch that is uncommitted when its leader resigns counts as refused too, because it may be truncated.
+//!
+//! The repeated refusals are those for lack of a leader, of replicas or of disk space, and for a topic that
+//! this broker did not know yet. If the log has deleted records and holds none of this producer, another
+//! leader may have accepted the refused batch. So after the last repeat the next batch is accepted, as Apache
+//! Kafka would do at once. A new leader knows nothing of its predecessor's refusals, so a change of the
+//! leader can still make librdkafka take a new epoch.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
