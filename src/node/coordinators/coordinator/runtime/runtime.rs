@@ -256,6 +256,10 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
 
     /// Fails if another coordinator may have taken over. An answer that was found without a write needs this,
     /// because a coordinator that is cut off or fenced does not learn of its successor.
+    ///
+    /// It waits until all in-sync followers have fetched again, or until those that have not are fewer than
+    /// `min.insync.replicas`. No other leader can then have committed anything. Eligible leader replicas
+    /// outside the ISR are not waited for.
     pub(crate) async fn confirm_leadership(&self, partition: i32) -> Result<(), ErrorCode> {
         let name = TopicPartition::new(self.environment.config.topic.clone(), partition);
         let confirmed = self.environment.log.confirm_leadership(&name).await;
