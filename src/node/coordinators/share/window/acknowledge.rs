@@ -1,4 +1,8 @@
 //! Checks and applies a member's acknowledgements for one partition, all of them or none. Pure.
+//!
+//! They fail with INVALID_RECORD_STATE if the member does not hold one of the records, and with
+//! INVALID_REQUEST if the window has records and an offset lies past its end. An offset below the window is
+//! ignored. Offsets with nothing to deliver, such as markers, need no acknowledgement.
 
 use std::ops::Range;
 
