@@ -2,6 +2,10 @@
 //!
 //! No state is published before that. A partial one would answer 404 for schemas that exist, and that makes a
 //! consumer fail.
+//!
+//! For the same reason, an instance reads to the topic's present end before it says that something is
+//! missing. A kavka leader names that end only after its followers have confirmed that it still leads. With
+//! `min.insync.replicas=1` it needs all its in-sync followers for that, so a silent one delays the answer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
