@@ -471,7 +471,7 @@ fn changes_go_in_batches() {
     assert!(requests < 150, "{requests}");
 }
 
-/// docs/reference/tools/apply.md states the time.
+/// With `--nocapture` it prints the requests and the time of each command.
 #[test]
 #[ignore = "scripts/test-long runs it"]
 fn five_thousand_topics_take_under_a_minute_at_60_ms() {
