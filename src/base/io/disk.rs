@@ -209,11 +209,18 @@ impl TruncationGuard {
 
 /// The machine's file system.
 #[derive(Debug, Default)]
-pub struct SystemDisk;
+pub struct SystemDisk {
+    skips_syncs: bool,
+}
 
 impl SystemDisk {
     pub fn new() -> Self {
-        Self
+        Self::default()
+    }
+
+    /// For data that need not outlive a power loss. Each sync succeeds at once, and does nothing.
+    pub fn without_syncs() -> Self {
+        Self { skips_syncs: true }
     }
 }
 
@@ -224,6 +231,7 @@ struct SystemFile {
     /// system.
     device: u64,
     foretells_waits: OnceLock<bool>,
+    skips_syncs: bool,
 }
 
 /// One pwritev gets at most this many parts, so that their list fits on the stack. An append has two.
@@ -291,6 +299,9 @@ impl DiskFile for SystemFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        if self.skips_syncs {
+            return Ok(());
+        }
         self.file.sync_data()
     }
 
@@ -366,6 +377,7 @@ impl Disk for SystemDisk {
             device: file.metadata().map_or(0, |metadata| metadata.dev()),
             file,
             foretells_waits: OnceLock::new(),
+            skips_syncs: self.skips_syncs,
         }))
     }
 
@@ -378,7 +390,13 @@ impl Disk for SystemDisk {
         let file = File::create(&temporary)?;
         let renamed = file
             .write_all_at(content, 0)
-            .and_then(|()| file.sync_data())
+            .and_then(|()| {
+                if self.skips_syncs {
+                    Ok(())
+                } else {
+                    file.sync_data()
+                }
+            })
             .and_then(|()| fs::rename(&temporary, path));
         remove_if_failed(&temporary, renamed)?;
         path.parent().map_or(Ok(()), |parent| self.sync_dir(parent))
@@ -433,7 +451,8 @@ impl Disk for SystemDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        File::open(path)?.sync_all()
+        let dir = File::open(path)?;
+        if self.skips_syncs { Ok(()) } else { dir.sync_all() }
     }
 
     fn file_len(&self, path: &Path) -> io::Result<u64> {
@@ -454,7 +473,7 @@ impl Disk for SystemDisk {
     }
 
     fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
-        SystemLock::try_lock(path)
+        SystemLock::try_lock(path, self.skips_syncs)
     }
 }
 
@@ -467,10 +486,11 @@ static LOCKED_BY_THIS_PROCESS: Mutex<BTreeSet<(u64, u64)>> = Mutex::new(BTreeSet
 struct SystemLock {
     file: File,
     device_and_inode: (u64, u64),
+    skips_syncs: bool,
 }
 
 impl SystemLock {
-    fn try_lock(path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
+    fn try_lock(path: &Path, skips_syncs: bool) -> io::Result<Option<Box<dyn DiskLock>>> {
         let mut locked = LOCKED_BY_THIS_PROCESS.lock();
 
         if let Ok(metadata) = fs::metadata(path)
@@ -495,13 +515,14 @@ impl SystemLock {
         Ok(Some(Box::new(SystemLock {
             file,
             device_and_inode,
+            skips_syncs,
         })))
     }
 }
 
 impl DiskLock for SystemLock {
     fn sync_file_system(&self) -> io::Result<bool> {
-        platform::sync_file_system(&self.file)
+        Ok(self.skips_syncs || platform::sync_file_system(&self.file)?)
     }
 }
 

@@ -36,11 +36,11 @@ impl StateFile {
         let lock = || {
             // A new folder survives a crash only after its parent was synced.
             let missing: Vec<&Path> = self.directory.ancestors().take_while(|it| !it.exists()).collect();
-            SystemDisk.create_dir_all(&self.directory)?;
+            SystemDisk::new().create_dir_all(&self.directory)?;
             for parent in missing.iter().filter_map(|folder| folder.parent()) {
-                SystemDisk.sync_dir(parent)?;
+                SystemDisk::new().sync_dir(parent)?;
             }
-            SystemDisk.try_lock(&self.path.with_extension("lock"))
+            SystemDisk::new().try_lock(&self.path.with_extension("lock"))
         };
         match lock().map_err(|error| self.failed(&error))? {
             Some(lock) => Ok(lock),
@@ -51,7 +51,7 @@ impl StateFile {
     }
 
     pub(super) fn read(&self) -> ToolResult<Journal> {
-        let bytes = match SystemDisk.read(&self.path) {
+        let bytes = match SystemDisk::new().read(&self.path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Journal::default()),
             read => read.map_err(|error| self.failed(&error))?,
         };
@@ -70,10 +70,11 @@ impl StateFile {
 
     pub(super) fn write(&self, journal: &Journal) -> ToolResult {
         let written = match journal.is_empty() {
-            true => SystemDisk
+            true => SystemDisk::new()
                 .remove_file(&self.path)
-                .and_then(|()| SystemDisk.sync_dir(&self.directory)),
-            false => SystemDisk.write_atomically(&self.path, format!("{:#}\n", journal.to_json()).as_bytes()),
+                .and_then(|()| SystemDisk::new().sync_dir(&self.directory)),
+            false => SystemDisk::new()
+                .write_atomically(&self.path, format!("{:#}\n", journal.to_json()).as_bytes()),
         };
         written.map_err(|error| self.failed(&error))
     }

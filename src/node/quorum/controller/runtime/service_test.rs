@@ -803,7 +803,7 @@ impl RealNode {
         use kavka_io::disk::{Disk, SystemDisk};
         use kavka_log::{LogManager, LogManagerConfig};
         use kavka_raft::files::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
-        let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
+        let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
         let clock: Arc<dyn kavka_io::clock::Clock> = Arc::new(SystemClock::new());
         let directory_id = directory_of(NODE);
         let bootstrap_records = vec![
