@@ -15,6 +15,7 @@ PYTHON_PACKAGES = {
     "aiokafka": ["aiokafka==0.15.0", "cramjam", "typing-extensions"],
     "ocsf": ["ocsf-json-schema==1.2.0", "jsonschema==4.26.0"],
     "playwright": ["playwright==1.66.1"],
+    "pytest": ["pytest==9.2.0", "confluent-kafka==2.16.2"],
     "schema-registry": [
         "confluent-kafka[avro,json,protobuf]==2.16.2",
         *("fastavro==1.16.0", "grpcio-tools==1.86.1", "jsonschema==4.26.0", "protobuf==7.37.1"),

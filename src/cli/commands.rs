@@ -3,15 +3,15 @@
 use clap::Command;
 
 use super::basic_command::BasicCommand;
-use super::{check, daemon, docker, dump_log, node_scripts, schema_registry, setup, storage, strimzi};
+use super::{check, daemon, dev, docker, dump_log, node_scripts, schema_registry, setup, storage, strimzi};
 use kavka_shell::{Manner, Tool};
 use kavka_tools::{
     activity, cluster, configs, consume, groups, partitions, produce, records, schemas, security, topics,
 };
 
 pub(super) enum Entry {
-    /// It stands in for `kafka-server-start.sh` or `kafka-run-class.sh`. Its arguments choose what runs, so
-    /// `invocation.rs` carries it out.
+    /// It is `kavka dev`, or stands in for `kafka-server-start.sh` or `kafka-run-class.sh`. Its arguments
+    /// choose what runs, so `invocation.rs` carries it out.
     Launcher(&'static daemon::Launcher),
     /// It runs a node or looks at one on this machine, and gets neither a client nor a runtime.
     Basic(&'static BasicCommand),
@@ -20,7 +20,7 @@ pub(super) enum Entry {
     Tool(&'static Tool),
 }
 
-static LAUNCHERS: [daemon::Launcher; 2] = [daemon::SERVER_START, daemon::RUN_CLASS];
+static LAUNCHERS: [daemon::Launcher; 3] = [daemon::SERVER_START, daemon::RUN_CLASS, dev::LAUNCHER];
 
 static BASIC_COMMANDS: [BasicCommand; 11] = [
     schema_registry::COMMAND,

@@ -18,7 +18,7 @@ use kavka_shell::flags::{switch, value};
 
 const NODE_DAEMON_NAME: &str = "kafkaServer";
 
-/// A command that starts a node or a tool, and hands the rest of its line to that.
+/// A command that starts a node, a tool or another program, and hands the rest of its line to that.
 pub(super) struct Launcher {
     pub(super) name: &'static str,
     pub(super) summary: &'static str,

@@ -23,6 +23,8 @@ pub(super) enum Launch {
     WithoutFile,
     /// By the image for Strimzi, with the file that its operator has written.
     Strimzi,
+    /// By `kavka dev`, which has formatted it, and will remove its data.
+    Dev,
     /// By `docker-run`, which knows the cluster id and so can format any node of a cluster.
     Image(FormatOptions),
 }

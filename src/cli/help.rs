@@ -37,7 +37,7 @@ const SUBJECTS: [(&str, &str); 8] = [
     ),
     (
         "The cluster",
-        "init console status clients changes backup restore mirror balance drain add-replicas restart-check \
+        "dev init console status clients changes backup restore mirror balance drain add-replicas restart-check \
          maintenance retire reassign-partitions leader-election log-dirs metadata-quorum cluster features \
          broker-api-versions",
     ),

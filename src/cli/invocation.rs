@@ -10,7 +10,7 @@ use std::path::Path;
 use super::basic_command::BasicCommand;
 use super::commands::{self, Entry};
 use super::daemon::without_launcher_flags;
-use super::{help, start};
+use super::{dev, help, start};
 use kavka_config::properties;
 use kavka_shell::{KAFKA_VERSION, Manner, Tool};
 
@@ -22,6 +22,7 @@ pub(super) enum Invocation {
     Basic(&'static BasicCommand, Vec<OsString>),
     Tool(&'static Tool, Manner, Vec<OsString>),
     Daemon(Daemon),
+    Dev(Vec<OsString>),
     /// Text for stdout, and the exit code.
     Print(String, u8),
     /// Text for stderr. The exit code is 1.
@@ -121,10 +122,18 @@ impl Process<'_> {
             && (is_overridden || properties::read(&path).is_ok_and(|file| file.contains_key("process.roles")))
     }
 
-    /// `name` is a tool, or else one of the two launchers: `server-start` or `run-class`.
+    /// `name` is a tool, or else one of the launchers: `dev`, `server-start` or `run-class`.
     fn command(&self, name: &str, manner: Manner, arguments: Vec<OsString>) -> Invocation {
         if let Some(tool) = commands::tool_named(name) {
             return Invocation::Tool(tool, manner, arguments);
+        }
+        if name == dev::LAUNCHER.name {
+            // The words after `--` are those of another program.
+            let mut own_words = arguments.split(|word| word == "--").take(1);
+            return match own_words.any(wants_help) {
+                true => help_for(name),
+                false => Invocation::Dev(arguments),
+            };
         }
         self.launcher(name, manner, arguments)
     }
@@ -259,6 +268,7 @@ mod invocation_test {
             Invocation::Basic(command, words) => format!("basic {} {}", command.name, text(words)),
             Invocation::Tool(_, manner, words) => format!("tool {manner:?} {}", text(words)),
             Invocation::Daemon(it) => format!("daemon {:?} {} {}", it.name, it.class, text(it.arguments)),
+            Invocation::Dev(words) => format!("dev {}", text(words)),
             Invocation::Print(text, code) => format!("print {code} {text}"),
             Invocation::Refusal(text) => format!("refusal {text}"),
         }
@@ -271,6 +281,8 @@ mod invocation_test {
             ("kavka", "node "),
             ("renamed missing.properties", "node missing.properties"),
             ("kavka --override a=b", "node --override a=b"),
+            ("kavka dev -- pytest --help", "dev -- pytest --help"),
+            ("kavka dev --help -- pytest", "print 0 kavka dev"),
             ("kavka dump-log a", "basic dump-log a"),
             ("bin/kafka-dump-log.sh a", "tool Stock a"),
             ("kafka-storage info", "tool Stock info"),

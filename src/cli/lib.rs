@@ -16,6 +16,7 @@ mod check;
 mod command_config;
 mod commands;
 mod daemon;
+mod dev;
 mod docker;
 mod dump_log;
 mod dump_log_decoders;
@@ -89,10 +90,12 @@ pub fn run_as(program: &Path, arguments: impl Iterator<Item = OsString>) -> Exit
         executable: &std::env::current_exe().unwrap_or_default(),
         working_directory: Path::new("."),
     };
+    let mut exit_code = 0;
     let result = match process.invocation(arguments.collect()) {
         Invocation::Tool(tool, manner, arguments) => return tool.run(manner, arguments),
         Invocation::Node(arguments) => start::run(&arguments),
         Invocation::Daemon(daemon) => daemon::run(program, daemon),
+        Invocation::Dev(arguments) => dev::run(&arguments).map(|code| exit_code = code),
         Invocation::Basic(command, arguments) => command.run(&arguments),
         Invocation::Refusal(text) => Err(CliError::new(text.trim_end())),
         Invocation::Print(text, code) => match std::io::stdout().write_all(text.as_bytes()) {
@@ -102,7 +105,7 @@ pub fn run_as(program: &Path, arguments: impl Iterator<Item = OsString>) -> Exit
         },
     };
     let exit_code = if result.is_ok() {
-        ExitCode::SUCCESS
+        ExitCode::from(exit_code)
     } else {
         ExitCode::FAILURE
     };

@@ -10,6 +10,7 @@ use super::{CliError, start};
 use kavka_config::java::jvm_options;
 use kavka_config::properties;
 use kavka_io::http;
+use kavka_io::signals::StopSignals;
 use kavka_network::descriptors;
 use kavka_registry::alone::LoneRegistry;
 use kavka_shell::Flags;
@@ -50,7 +51,12 @@ fn run(flags: &Flags, _: &[OsString]) -> Result<(), CliError> {
         .enable_all()
         .build()?;
     let connections_max = http::program_connections_max(descriptors::raise_soft_limit());
-    let served = runtime.block_on(registry.serve(connections_max));
+    let served = runtime.block_on(async {
+        let mut signals = StopSignals::listen()?;
+        registry
+            .serve(connections_max, Box::pin(signals.received()))
+            .await
+    });
     runtime.shutdown_background();
     Ok(served?)
 }

@@ -74,7 +74,10 @@ pub(super) fn run_node(
     info!("{} is starting", help::VERSION);
     let warnings = config.warnings().into_iter().chain(pattern_warnings::of(&config));
     let _shown_in_status = Vec::from_iter(warnings.map(|warning| Cause::of_setting(|| warn!("{warning}"))));
-    let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
+    let disk: Arc<dyn Disk> = Arc::new(match launch {
+        Launch::Dev => SystemDisk::without_syncs(),
+        _ => SystemDisk::new(),
+    });
     let has_console_by_default = matches!(launch, Launch::WithoutFile);
     // The console's port is bound first, so that a start that fails here has formatted nothing.
     let console = NodeConsole::open(&config, has_console_by_default)?;
@@ -111,7 +114,7 @@ pub(super) fn run_node(
             http::program_connections_max(descriptors::raise_soft_limit()),
         )?);
     }
-    kavka_server::run(config, reread, observers, measures_requests, progress).map_err(CliError::new)
+    kavka_server::run(config, disk, reread, observers, measures_requests, progress).map_err(CliError::new)
 }
 
 /// A container may get another user id at its next start, and keep only its group. A umask that somebody has

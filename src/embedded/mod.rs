@@ -22,48 +22,14 @@
 //! signals. They raise the process's soft limit of open files to the hard one.
 
 mod node;
-mod settings;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use tempfile::TempDir;
-
-use kavka_config::ConfigError;
-use kavka_server::ServerError;
-use kavka_server::formatting::format_with_defaults;
-use node::{EmbeddedNode, NodePorts};
-
-/// Each node is a voter, and has a dozen threads.
-const NODES_MAX: usize = 9;
-const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a stopping broker tries to hand its partitions over. The limit is needed because that cannot
-/// succeed while the quorum has no majority.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Why a cluster or one of its nodes did not start or stop.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum Error {
-    #[error("a cluster has 1 to {NODES_MAX} nodes, not {0}")]
-    NodeCount(usize),
-    #[error("{0} cannot be set, because the cluster chooses its ids, ports and directories itself")]
-    ReservedKey(String),
-    #[error("the cluster has no node {0}; the ids begin at 1")]
-    NoSuchNode(i32),
-    #[error(transparent)]
-    Config(#[from] ConfigError),
-    #[error("cannot get a port, a directory or a thread: {0}")]
-    System(#[from] std::io::Error),
-    #[error("cannot format node {id}: {reason}")]
-    Format { id: i32, reason: String },
-    #[error("node {id} has failed: {source}")]
-    Node { id: i32, source: Box<ServerError> },
-    #[error("node {0} did not start within {START_TIMEOUT:?}")]
-    Timeout(i32),
-}
+pub use kavka_server::local_cluster::Error;
+use kavka_server::local_cluster::{HANDOVER_TIMEOUT, Layout, START_TIMEOUT};
+use node::EmbeddedNode;
 
 /// Chooses the size and the settings of a [`Cluster`].
 #[derive(Debug, Clone)]
@@ -82,9 +48,8 @@ impl Builder {
 
     /// Sets a key of `server.properties` on every node.
     ///
-    /// Five defaults differ from a node's. Topics have as many replicas as there are nodes, up to three.
-    /// Internal topics have one partition for each node, and need a majority of their replicas in sync. A new
-    /// group does not wait for more members, and `acks=all` does not wait for the disk.
+    /// The defaults are those of `kavka dev`, which docs/reference/setup/dev.md lists. Above all, topics have
+    /// as many replicas as there are nodes, up to three, and nothing is ever synced to the disk.
     ///
     /// Clients use the listener `CLIENT`, and the nodes `INTERNAL` and `CONTROLLER`. So TLS or SASL can be
     /// set up for `CLIENT` alone.
@@ -95,26 +60,15 @@ impl Builder {
 
     /// Returns when every node serves clients and knows all others.
     pub fn start(self) -> Result<Cluster, Error> {
-        if !(1..=NODES_MAX).contains(&self.nodes) {
-            return Err(Error::NodeCount(self.nodes));
-        }
-        let folder = tempfile::Builder::new().prefix("kavka-").tempdir()?;
-        let ports = (0..self.nodes).map(|_| NodePorts::reserve());
-        let ports = ports.collect::<Result<Vec<_>, _>>()?;
-        let controllers: Vec<SocketAddr> = ports.iter().map(|ports| ports.controller).collect();
-        let mut cluster = Cluster {
-            nodes: Vec::new(),
-            cluster_id: kavka_concepts::ids::random_uuid(),
-            folder,
-        };
-        for (id, ports) in (1..).zip(ports) {
-            let config = settings::of_node(id, &ports, &controllers, &cluster.dir_of(id), &self.settings)?;
-            if let Err(error) = format_with_defaults(&config, &cluster.cluster_id) {
-                let reason = error.to_string();
-                return Err(Error::Format { id, reason });
+        let layout = Layout::create(self.nodes, &self.settings)?;
+        let mut nodes = Vec::new();
+        for node in &layout.nodes {
+            for warning in node.config.warnings() {
+                tracing::warn!("{warning}");
             }
-            cluster.nodes.push(EmbeddedNode::new(config, ports));
+            nodes.push(EmbeddedNode::new(node.config.clone()));
         }
+        let mut cluster = Cluster { nodes, layout };
         cluster.nodes.iter_mut().try_for_each(EmbeddedNode::launch)?;
         cluster.wait_until_serving()?;
         Ok(cluster)
@@ -126,8 +80,7 @@ impl Builder {
 #[must_use = "a cluster stops when it is dropped"]
 pub struct Cluster {
     nodes: Vec<EmbeddedNode>,
-    cluster_id: String,
-    folder: TempDir,
+    layout: Layout,
 }
 
 impl Cluster {
@@ -145,24 +98,23 @@ impl Cluster {
 
     /// The value for a client's `bootstrap.servers`, such as `127.0.0.1:40123`.
     pub fn bootstrap_servers(&self) -> String {
-        let addresses: Vec<String> = self.nodes.iter().map(|node| node.address().to_string()).collect();
-        addresses.join(",")
+        self.layout.bootstrap_servers()
     }
 
     /// Where clients reach the node. That stays the same when it is stopped and started.
     pub fn address(&self, id: i32) -> Result<SocketAddr, Error> {
-        Ok(self.nodes[self.index_of(id)?].address())
+        Ok(self.layout.nodes[self.layout.index_of(id)?].ports.client)
     }
 
     pub fn cluster_id(&self) -> &str {
-        &self.cluster_id
+        &self.layout.cluster_id
     }
 
     /// Shuts the node down cleanly, and keeps its data. A node that is stopped already stays so.
     ///
     /// If the node had ended by itself, this returns the reason.
     pub fn stop_node(&mut self, id: i32) -> Result<(), Error> {
-        let index = self.index_of(id)?;
+        let index = self.layout.index_of(id)?;
         self.nodes[index].ask_to_stop(HANDOVER_TIMEOUT);
         self.nodes[index].wait_for_end()
     }
@@ -172,25 +124,15 @@ impl Cluster {
     /// A node cannot serve without a majority of the nodes. So this returns at once while fewer run, and the
     /// call that completes the majority waits for all of them.
     pub fn start_node(&mut self, id: i32) -> Result<(), Error> {
-        let index = self.index_of(id)?;
+        let index = self.layout.index_of(id)?;
         self.nodes[index].launch()?;
         self.wait_until_serving()
-    }
-
-    fn index_of(&self, id: i32) -> Result<usize, Error> {
-        let index = self.nodes.iter().position(|node| node.id() == id);
-        index.ok_or(Error::NoSuchNode(id))
-    }
-
-    fn dir_of(&self, id: i32) -> PathBuf {
-        self.folder.path().join(id.to_string())
     }
 
     fn wait_until_serving(&mut self) -> Result<(), Error> {
         let running = self.nodes.iter().filter(|node| node.is_launched());
         let running: Vec<i32> = running.map(EmbeddedNode::id).collect();
-        let has_majority = running.len() > self.nodes.len() / 2;
-        if !has_majority {
+        if !self.layout.is_majority(running.len()) {
             return Ok(());
         }
         let deadline = Instant::now() + START_TIMEOUT;

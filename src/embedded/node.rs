@@ -1,12 +1,9 @@
-//! One node of an embedded cluster: its ports, and the thread that runs it.
+//! The thread that runs one node of an embedded cluster.
 
-use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use socket2::{Domain, Socket, Type};
 use tokio::sync::oneshot;
 
 use super::Error;
@@ -14,43 +11,8 @@ use kavka_config::KafkaConfig;
 use kavka_metadata::MetadataCache;
 use kavka_server::ServerError;
 
-/// The node's addresses, which no other program gets while this lives.
-#[derive(Debug)]
-pub(super) struct NodePorts {
-    pub(super) client: SocketAddr,
-    pub(super) internal: SocketAddr,
-    pub(super) controller: SocketAddr,
-    /// A socket is bound to each port, so that Linux does not give it to a program that asks for a free one.
-    /// These sockets do not listen. So the node can bind the ports too, and connections are refused while it
-    /// is stopped.
-    _reservations: Vec<Socket>,
-}
-
-impl NodePorts {
-    pub(super) fn reserve() -> io::Result<Self> {
-        let mut reservations = Vec::new();
-        let mut reserve = || {
-            let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-            socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
-            // This lets the node bind the port too. It must follow the bind, which could otherwise pick a
-            // port that another cluster has reserved.
-            socket.set_reuse_address(true)?;
-            let address = socket.local_addr()?.as_socket();
-            reservations.push(socket);
-            address.ok_or_else(|| io::Error::from(io::ErrorKind::AddrNotAvailable))
-        };
-        Ok(Self {
-            client: reserve()?,
-            internal: reserve()?,
-            controller: reserve()?,
-            _reservations: reservations,
-        })
-    }
-}
-
 pub(super) struct EmbeddedNode {
     config: KafkaConfig,
-    ports: NodePorts,
     run: Option<NodeRun>,
 }
 
@@ -64,20 +26,12 @@ struct NodeRun {
 }
 
 impl EmbeddedNode {
-    pub(super) fn new(config: KafkaConfig, ports: NodePorts) -> Self {
-        Self {
-            config,
-            ports,
-            run: None,
-        }
+    pub(super) fn new(config: KafkaConfig) -> Self {
+        Self { config, run: None }
     }
 
     pub(super) fn id(&self) -> i32 {
         self.config.node_id
-    }
-
-    pub(super) fn address(&self) -> SocketAddr {
-        self.ports.client
     }
 
     pub(super) fn is_launched(&self) -> bool {
@@ -138,6 +92,6 @@ impl EmbeddedNode {
 
 impl std::fmt::Debug for EmbeddedNode {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "node {} at {}", self.id(), self.address())
+        write!(formatter, "node {}", self.id())
     }
 }

@@ -14,6 +14,7 @@ mod dynamic_config;
 mod fatal;
 pub mod formatting;
 mod listeners;
+pub mod local_cluster;
 mod log_tasks;
 mod monitoring;
 mod node;
@@ -155,6 +156,7 @@ impl NodeEnvironment {
 /// console's graphs.
 pub fn run(
     config: KafkaConfig,
+    disk: Arc<dyn Disk>,
     reread: Option<Reread>,
     observers: Vec<Observer>,
     measures_requests: bool,
@@ -162,7 +164,7 @@ pub fn run(
 ) -> Result<(), ServerError> {
     // Until this is dropped, a thread gives the heap's freed memory back to the system.
     let _trimming = kavka_io::platform::start_trimming();
-    run_on_own_threads(config, async |mut environment| {
+    run_on_own_threads(config, disk, async |mut environment| {
         environment.progress = progress;
         environment.reread = reread;
         environment.jmx_agents = monitoring::agents_of_process();
@@ -185,17 +187,19 @@ pub fn run(
     })
 }
 
-/// Runs a formatted node in a process that is not its own, so it leaves the signals and the heap alone.
-/// `started` gets the node's metadata once it serves. `stop` gives the time for the controlled shutdown.
-/// Both are boxed, or the caller's crate would compile the whole node again.
+/// Runs a node of a [`local_cluster`] in a process that is not its own, so it leaves the signals and the heap
+/// alone. `started` gets the node's metadata once it serves. `stop` gives the time for the controlled
+/// shutdown. Both are boxed, or the caller's crate would compile the whole node again.
 pub fn run_embedded(
     config: KafkaConfig,
     started: Box<dyn FnOnce(MetadataCache)>,
     stop: Pin<Box<dyn Future<Output = Duration>>>,
 ) -> Result<(), ServerError> {
-    run_on_own_threads(config, async |environment| {
-        Node::build(environment)?.run_until(started, stop).await
-    })
+    run_on_own_threads(
+        config,
+        Arc::new(SystemDisk::without_syncs()),
+        async |environment| Node::build(environment)?.run_until(started, stop).await,
+    )
 }
 
 /// Raises the limit of open files, and shares out what the HTTP ports of this process leave of it.
@@ -222,6 +226,7 @@ fn share_descriptors(config: &KafkaConfig) -> DescriptorBudget {
 
 fn run_on_own_threads(
     config: KafkaConfig,
+    disk: Arc<dyn Disk>,
     run_node: impl AsyncFnOnce(NodeEnvironment) -> Result<(), ServerError>,
 ) -> Result<(), ServerError> {
     let descriptors = share_descriptors(&config);
@@ -235,7 +240,6 @@ fn run_on_own_threads(
     )?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let runtimes = [&control, &data, &bulk].map(|runtime| runtime.handle().clone());
-    let disk = Arc::new(SystemDisk::new());
     let environment = NodeEnvironment::new(Arc::new(config), descriptors, disk, clock, runtimes)?;
     let outcome = control.block_on(run_node(environment));
     bulk.shutdown_background();

@@ -36,6 +36,8 @@ pub const TRANSACTIONAL_ID: Identity = Identity {
 pub(super) fn read(named: Option<&str>, manner: Manner) -> ToolResult<Properties> {
     let variable = env::var("KAVKA_PROFILE").ok().filter(|name| !name.is_empty());
     let path = match (named.or(variable.as_deref()), manner) {
+        // `kavka dev` leads the tools of its command to its cluster in this way.
+        (Some(path), _) if named.is_none() && path.starts_with('/') => Some(PathBuf::from(path)),
         (Some(name), _) => Some(existing_path(name)?),
         (None, Manner::Kavka) => path_of("default").filter(|path| path.exists()),
         (None, Manner::Stock) => None,

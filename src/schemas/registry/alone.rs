@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use futures_util::future::LocalBoxFuture;
+
 use super::api::Level;
 use super::cluster::Identity;
 use super::in_node::ALLOW_INSECURE;
@@ -15,7 +17,6 @@ use kavka_cluster_client::{ClientSettings, Properties};
 use kavka_config::ConfigError;
 use kavka_config::providers::{self, ConfigProviders};
 use kavka_io::clock::SystemClock;
-use kavka_io::signals::StopSignals;
 use kavka_security::web_port::ListenAddress;
 use kavka_telemetry::{info, warn};
 
@@ -131,10 +132,13 @@ impl LoneRegistry {
         })
     }
 
-    /// Returns when a signal has stopped it.
-    pub async fn serve(mut self, connections_max: usize) -> io::Result<()> {
-        let mut signals = StopSignals::listen()?;
-        info!("The schema registry is at {}", self.settings.identity.url());
+    pub fn url(&self) -> String {
+        self.settings.identity.url()
+    }
+
+    /// Returns once `stop` is ready.
+    pub async fn serve(mut self, connections_max: usize, stop: LocalBoxFuture<'_, ()>) -> io::Result<()> {
+        info!("The schema registry is at {}", self.url());
         let clock = Arc::new(SystemClock::new());
         let trail = AuditTrail::start(
             AuditSettings::ONLY_LOG,
@@ -160,7 +164,7 @@ impl LoneRegistry {
         info!("Server started, listening for requests...");
         tokio::select! {
             never = registry.run() => never,
-            () = signals.received() => drop(servers),
+            () = stop => drop(servers),
         }
         // Leaving the instances' group spares the others the wait for this one's session timeout.
         registry.leave().await;

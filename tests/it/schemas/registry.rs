@@ -24,9 +24,13 @@ pub struct Http {
 
 impl Http {
     pub fn to(port: &Port) -> Self {
+        Self::at(port.number())
+    }
+
+    pub fn at(port: u16) -> Self {
         let mut stream = None;
         wait_until("the registry listens", || {
-            stream = TcpStream::connect(("127.0.0.1", port.number())).ok();
+            stream = TcpStream::connect(("127.0.0.1", port)).ok();
             stream.is_some()
         });
         Self {

@@ -2,6 +2,7 @@
 
 pub mod check;
 pub mod configs;
+mod dev;
 mod docker_run;
 mod embedded;
 mod first_steps;

@@ -12,6 +12,12 @@ pub(crate) fn memory_bytes() -> Option<u64> {
         .checked_mul(rustix::param::page_size() as u64)
 }
 
+/// A job in the background is stopped when it reads its terminal. After this call, the read fails instead.
+pub fn refuse_reads_in_background() {
+    // SAFETY: the call takes no pointer, and installs no handler.
+    unsafe { libc::signal(libc::SIGTTIN, libc::SIG_IGN) };
+}
+
 /// True under `nohup`, whose user wants the node to outlive the terminal.
 pub(crate) fn is_hangup_ignored() -> bool {
     // SAFETY: a zeroed `sigaction` is valid. Without a new action, the call only reports the present one.

@@ -23,8 +23,7 @@ use kavka_concepts::ids::{generate_directory_id, parse_directory_id};
 use kavka_concepts::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
 use kavka_concepts::metadata_version::{KRAFT_VERSION, MetadataVersion};
 use kavka_config::KafkaConfig;
-use kavka_io::clock::{Clock, SystemClock};
-use kavka_io::disk::{Disk, SystemDisk};
+use kavka_io::disk::Disk;
 use kavka_log::meta_properties::{
     self, CLUSTER_METADATA_DIR_NAME, MetaPropertiesEnsemble, MetaPropertiesError,
 };
@@ -237,17 +236,6 @@ fn check_directories(
         );
     }
     Ok(())
-}
-
-/// Formats a node of a static quorum as `kavka format` does without further flags.
-pub fn format_with_defaults(config: &KafkaConfig, cluster_id: &str) -> Result<(), FormatError> {
-    let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
-    let options = FormatOptions {
-        cluster_id: cluster_id.to_owned(),
-        ..FormatOptions::default()
-    };
-    let now_ms = SystemClock::new().now_ms();
-    format(&disk, config, &options, now_ms, kavka_io::random, &mut io::sink())
 }
 
 fn write_checkpoint(

@@ -84,7 +84,7 @@ impl DirectoryAssignments {
         self.ids.get(log_dir).copied()
     }
 
-    pub fn dir_of(&self, id: Uuid) -> Option<&PathBuf> {
+    pub(crate) fn dir_of(&self, id: Uuid) -> Option<&PathBuf> {
         self.ids
             .iter()
             .find(|(_, known)| **known == id)

@@ -1,12 +1,11 @@
-//! The configuration of a node of an embedded cluster.
+//! The configuration of a node of a local cluster.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 
 use super::Error;
-use super::node::NodePorts;
-use kavka_config::KafkaConfig;
+use super::ports::NodePorts;
 
 /// A user may set neither the keys of `own_settings` nor these, which are alternatives to some of them.
 const OTHER_RESERVED_KEYS: [&str; 5] = [
@@ -25,7 +24,7 @@ pub(super) fn of_node(
     controllers: &[SocketAddr],
     dir: &Path,
     given: &BTreeMap<String, String>,
-) -> Result<KafkaConfig, Error> {
+) -> Result<BTreeMap<String, String>, Error> {
     let own = own_settings(id, ports, controllers, dir);
     let is_reserved = |key: &&String| own.contains_key(*key) || OTHER_RESERVED_KEYS.contains(&key.as_str());
     if let Some(key) = given.keys().find(is_reserved) {
@@ -35,12 +34,7 @@ pub(super) fn of_node(
     settings.extend(given.clone());
     settings.extend(own);
     add_missing_listeners(settings.entry(PROTOCOL_MAP.to_owned()).or_default());
-    let config = KafkaConfig::from_properties(settings)?;
-    config
-        .warnings()
-        .iter()
-        .for_each(|warning| tracing::warn!("{warning}"));
-    Ok(config)
+    Ok(settings)
 }
 
 /// Maps each of the three listeners to PLAINTEXT, unless the user's protocol map already names it.
@@ -95,6 +89,8 @@ fn defaults(nodes: usize) -> BTreeMap<String, String> {
         ("share.coordinator.state.topic.num.partitions", nodes),
         ("group.initial.rebalance.delay.ms", 0),
         ("group.streams.initial.rebalance.delay.ms", 0),
+        // The first election begins after this time. On one machine, votes need far less than a second.
+        ("controller.quorum.election.timeout.ms", 100),
         // A broker cannot register without a majority of the nodes, and a test may take long to start those.
         ("initial.broker.registration.timeout.ms", 3_600_000),
     ];

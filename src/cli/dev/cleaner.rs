@@ -1,0 +1,41 @@
+//! Removes the cluster's folder once the command and all its nodes have ended, however they have.
+
+use std::io::{self, PipeWriter};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+/// The first `cat` passes on what the nodes write to stderr. If nobody reads that any longer, the second one
+/// goes on waiting for the end of the pipe.
+const SCRIPT: &str = r#"cat >&2; cat; rm -rf -- "$0""#;
+
+/// The cleaner reads a pipe that this process and each node hold open. So it sees the pipe's end only when
+/// nobody can write to the folder any more. Dropping this waits for it, so the nodes must have ended by then.
+pub(super) struct Cleaner {
+    pub(super) pipe: PipeWriter,
+    /// Fields are dropped in their order, so this comes after `pipe`.
+    _process: AwaitedOnDrop,
+}
+
+struct AwaitedOnDrop(Child);
+
+impl Cleaner {
+    pub(super) fn start(folder: &Path) -> io::Result<Self> {
+        let (reader, pipe) = io::pipe()?;
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", SCRIPT]).arg(folder);
+        // In a process group of its own, it survives a signal to the group of the command.
+        shell.process_group(0);
+        let process = shell.stdin(reader).stdout(Stdio::null()).spawn()?;
+        Ok(Self {
+            pipe,
+            _process: AwaitedOnDrop(process),
+        })
+    }
+}
+
+impl Drop for AwaitedOnDrop {
+    fn drop(&mut self) {
+        let _ = self.0.wait();
+    }
+}

@@ -1,0 +1,332 @@
+//! `kavka dev`, as fixtures and people use it. `compat-tests` runs the fixtures of the manual.
+
+use std::ffi::OsStr;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, ChildStdout, Command, Output, Stdio};
+
+use kavka_protocol::messages::MetadataRequest;
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::schemas::registry::Http;
+use crate::support::client::Client;
+use crate::support::node::{kavka_command, program, wait_until};
+use crate::support::{tool, turns};
+
+/// A running `kavka dev`, with a temporary folder of its own, so that a test sees all that it leaves.
+struct Dev {
+    process: Child,
+    stdout: BufReader<ChildStdout>,
+    temporary: TempDir,
+}
+
+fn dev_command(temporary: &TempDir, words: &[&str]) -> Command {
+    turns::wait_for_turn();
+    let mut command = kavka_command(&[]);
+    command.arg("dev").args(words).env("TMPDIR", temporary.path());
+    command
+}
+
+fn is_empty(folder: &TempDir) -> bool {
+    std::fs::read_dir(folder).unwrap().next().is_none()
+}
+
+/// Runs it to its end, after which nothing may be left.
+fn run(words: &[&str]) -> Output {
+    let temporary = TempDir::new().unwrap();
+    let output = dev_command(&temporary, words).output().unwrap();
+    assert!(is_empty(&temporary), "{words:?}");
+    output
+}
+
+fn address(ready: &Value, id: usize) -> SocketAddr {
+    ready["nodes"][id - 1]["address"]
+        .as_str()
+        .unwrap()
+        .parse()
+        .unwrap()
+}
+
+fn registry(ready: &Value) -> Http {
+    let url = ready["schema_registry_url"].as_str().unwrap();
+    Http::at(url.strip_prefix("http://127.0.0.1:").unwrap().parse().unwrap())
+}
+
+fn succeed(address: SocketAddr, line: &str, stdin: &str) -> String {
+    let printed = tool::run_with_stdin(address, line, stdin.as_bytes());
+    assert_eq!(printed.code, 0, "{line}: {printed:?}");
+    printed.stdout
+}
+
+impl Dev {
+    fn start(words: &[&str]) -> Self {
+        let temporary = TempDir::new().unwrap();
+        Self::spawn(dev_command(&temporary, words), temporary)
+    }
+
+    fn spawn(mut command: Command, temporary: TempDir) -> Self {
+        command
+            .stdin(Stdio::piped())
+            .stderr(Stdio::inherit())
+            .process_group(0);
+        let mut process = command.spawn().unwrap();
+        Self {
+            stdout: BufReader::new(process.stdout.take().unwrap()),
+            process,
+            temporary,
+        }
+    }
+
+    fn line(&mut self) -> String {
+        let mut line = String::new();
+        self.stdout.read_line(&mut line).unwrap();
+        line
+    }
+
+    fn json(&mut self) -> Value {
+        serde_json::from_str(&self.line()).unwrap()
+    }
+
+    fn order(&mut self, line: &str) -> Value {
+        writeln!(self.process.stdin.as_ref().unwrap(), "{line}").unwrap();
+        self.json()
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.process), signal).unwrap();
+    }
+
+    fn exit_code(&mut self) -> Option<i32> {
+        wait_until("it ends", || self.process.try_wait().unwrap().is_some());
+        self.process.wait().unwrap().code()
+    }
+
+    fn wait_until_nothing_is_left(&self, address: SocketAddr) {
+        wait_until("the folder is removed", || is_empty(&self.temporary));
+        assert!(TcpStream::connect(address).is_err());
+    }
+}
+
+impl Drop for Dev {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+#[test]
+fn one_node_serves_a_group_and_a_schema_and_leaves_nothing() {
+    let mut dev = Dev::start(&["--override", "num.partitions=4"]);
+    let ready = dev.json();
+    // The end of stdin does not end it.
+    drop(dev.process.stdin.take());
+    let node = address(&ready, 1);
+    assert_eq!(ready["bootstrap_servers"], node.to_string());
+    let metadata = Client::connect(node).call(2, &MetadataRequest::default());
+    assert_eq!(metadata.cluster_id.as_deref(), ready["cluster_id"].as_str());
+    assert_eq!(registry(&ready).register("orders-value", "Order"), 1);
+
+    succeed(node, "console-producer --topic orders", "first\n");
+    let read = "console-consumer --topic orders --group g --from-beginning --max-messages 1";
+    assert_eq!(succeed(node, read, ""), "first\n");
+    assert!(succeed(node, "topics --describe --topic orders", "").contains("PartitionCount: 4"));
+    let configs = succeed(node, "configs --describe --broker 1 --all", "");
+    assert!(
+        configs.contains(" group.initial.rebalance.delay.ms=0 "),
+        "{configs}"
+    );
+    let log = std::fs::read_to_string(ready["nodes"][0]["log"].as_str().unwrap()).unwrap();
+    assert!(log.contains("kavka started"), "{log}");
+
+    dev.signal(Signal::TERM);
+    assert_eq!(dev.exit_code(), Some(0));
+    assert!(is_empty(&dev.temporary));
+    assert!(TcpStream::connect(node).is_err());
+    assert_eq!(dev.line(), "", "stdout has only the one line");
+}
+
+#[test]
+fn records_and_schemas_survive_each_order_for_three_nodes() {
+    let mut dev = Dev::start(&["--nodes", "3"]);
+    let ready = dev.json();
+    for id in 1..=3 {
+        let metadata = Client::connect(address(&ready, id)).call(2, &MetadataRequest::default());
+        assert_eq!(metadata.brokers.len(), 3);
+    }
+    let mut written = String::new();
+    for (id, verb, state) in [
+        (1, "kill", "killed"),
+        (2, "stop", "stopped"),
+        (3, "kill", "killed"),
+    ] {
+        assert_eq!(
+            dev.order(&format!("{verb} {id}")),
+            json!({ "node": id, "state": state })
+        );
+        assert!(TcpStream::connect(address(&ready, id)).is_err());
+        let record = format!("without {id}\n");
+        succeed(
+            address(&ready, id % 3 + 1),
+            "console-producer --topic orders",
+            &record,
+        );
+        written += &record;
+        assert_eq!(registry(&ready).register("any", "Same"), 1);
+        assert_eq!(
+            registry(&ready).register(&format!("s{id}"), &format!("R{id}")),
+            id + 1
+        );
+        assert_eq!(
+            dev.order(&format!("start {id}")),
+            json!({ "node": id, "state": "started" })
+        );
+        Client::connect(address(&ready, id)).call(2, &MetadataRequest::default());
+    }
+    let log_of =
+        |id: usize| std::fs::read_to_string(ready["nodes"][id - 1]["log"].as_str().unwrap()).unwrap();
+    assert!(!log_of(1).contains("shut down") && log_of(2).contains("shut down"));
+
+    for line in [
+        "stop 1", "stop 2", "stop 3", "stop 3", "start 1", "start 2", "start 3", "start 3",
+    ] {
+        assert_eq!(dev.order(line)["error"], Value::Null, "{line}");
+    }
+    let read = "console-consumer --topic orders --group g --from-beginning --max-messages 3";
+    assert_eq!(succeed(address(&ready, 1), read, ""), written);
+}
+
+#[test]
+fn each_wrong_line_gets_one_error_and_changes_nothing() {
+    let mut dev = Dev::start(&[]);
+    let ready = dev.json();
+    let padded = format!("kill 1{}0", " ".repeat(100_000));
+    for line in [
+        "kill 2",
+        "kill",
+        "kill one",
+        "kill 1 2",
+        "freeze 1",
+        "\u{0}\u{1b}",
+        &padded,
+    ] {
+        let answer = dev.order(line);
+        assert!(
+            answer["error"].as_str().is_some_and(|text| text.len() < 200),
+            "{answer}"
+        );
+    }
+    Client::connect(address(&ready, 1)).call(2, &MetadataRequest::default());
+    assert_eq!(dev.order("\n kill  1\r")["state"], "killed");
+}
+
+#[test]
+fn nothing_is_left_if_it_is_killed_with_its_group() {
+    for orders in [&[][..], &["kill 1"]] {
+        let mut dev = Dev::start(&[]);
+        let node = address(&dev.json(), 1);
+        for line in orders {
+            dev.order(line);
+        }
+        assert!(!is_empty(&dev.temporary));
+        kill_process_group(Pid::from_child(&dev.process), Signal::KILL).unwrap();
+        dev.wait_until_nothing_is_left(node);
+    }
+}
+
+#[test]
+fn it_ends_with_its_parent_and_so_does_its_command() {
+    let command =
+        r#"-- sh -c 'echo "{\"bootstrap_servers\": \"$KAFKA_BOOTSTRAP_SERVERS\"}"; exec sleep 600'"#;
+    for words in ["", command] {
+        turns::wait_for_turn();
+        let temporary = TempDir::new().unwrap();
+        let mut parent = Command::new("sh");
+        parent
+            .args(["-c", &format!("\"$0\" dev {words} & wait")])
+            .arg(program());
+        parent.env("TMPDIR", temporary.path()).stdout(Stdio::piped());
+        let mut dev = Dev::spawn(parent, temporary);
+        let node = dev.json()["bootstrap_servers"].as_str().unwrap().parse().unwrap();
+        dev.signal(Signal::KILL);
+        dev.wait_until_nothing_is_left(node);
+        assert_eq!(dev.line(), "", "no process holds stdout");
+    }
+}
+
+#[test]
+fn command_gets_the_addresses_and_its_words_and_gives_the_exit_code() {
+    let script = r#"
+        set -e
+        echo hello | "$0" console-producer --topic orders
+        "$0" console-consumer --topic orders --bootstrap-server "$KAFKA_BOOTSTRAP_SERVERS" --from-beginning --exit-at-end
+        "$0" schemas list --url "$SCHEMA_REGISTRY_URL" >&2
+        printf %s, "$@"
+        exit 7"#;
+    let temporary = TempDir::new().unwrap();
+    let mut command = dev_command(&temporary, &["--", "sh", "-c", script]);
+    command
+        .arg(program())
+        .args(["--help", "--"])
+        .arg(OsStr::from_bytes(b"\xff"));
+    // The tools of the command must not follow the user's own profile.
+    let output = command.env("KAVKA_PROFILE", "production").output().unwrap();
+    assert_eq!(output.stdout, b"hello\n--help,--,\xff,", "{output:?}");
+    assert_eq!(output.status.code(), Some(7));
+    assert!(is_empty(&temporary));
+
+    for (words, code) in [
+        (&["--", "true"][..], 0),
+        (&["--", "sh", "-c", "kill -KILL $$"], 137),
+        (&["--", "/no/such/program"], 127),
+        (&["--", "/dev/null"], 126),
+    ] {
+        assert_eq!(run(words).status.code(), Some(code), "{words:?}");
+    }
+}
+
+#[test]
+fn command_gets_each_signal_and_can_still_use_the_cluster() {
+    let script = r#"
+        trap '"$0" topics --create --topic late; exit 3' INT TERM HUP
+        echo ready
+        while true; do sleep 0.05; done"#;
+    for signal in [Signal::INT, Signal::TERM] {
+        let mut dev = Dev::start(&["--", "sh", "-c", script, program().to_str().unwrap()]);
+        assert_eq!(dev.line(), "ready\n");
+        dev.signal(signal);
+        assert_eq!(dev.line(), "Created topic late.\n");
+        assert_eq!(dev.exit_code(), Some(3));
+        assert!(is_empty(&dev.temporary));
+    }
+}
+
+#[test]
+fn mistakes_end_it_with_their_cause_before_the_command_runs() {
+    for (words, cause) in [
+        ("--nodes 0", "1 to 9 nodes"),
+        ("--nodes many", "many"),
+        ("--override log.dirs=/data", "log.dirs cannot be set"),
+        ("--override num.partitions=many", "num.partitions"),
+        ("--override kavka.schema.registry.topic=a", "REST API"),
+        (
+            "--override listener.security.protocol.map=CLIENT:SASL_PLAINTEXT",
+            "has ended by itself",
+        ),
+        ("pytest", "pytest"),
+    ] {
+        let output = run(&Vec::from_iter(words.split(' ').chain(["--", "echo", "ran"])));
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains(cause),
+            "{output:?}"
+        );
+        assert_eq!(
+            (output.status.code(), &output.stdout[..]),
+            (Some(1), &[][..]),
+            "{words}"
+        );
+    }
+}
