@@ -75,11 +75,13 @@ def blocks(page: str, language: str = "sh") -> list[str]:
 
 
 def quick_start(terminal: Terminal) -> None:
-    run, _tests, use, from_a_file = blocks("README.md")
+    run, _tests, use, temporary_cluster = blocks("README.md")
     terminal.type(run.replace("cargo run --release", "kavka"), terminal.home)
     assert "Created topic greetings.\nhello\n" in terminal.type(use, terminal.home)
     terminal.stop()
+    assert "Brokers: 3 of 3 running" in terminal.type(temporary_cluster, terminal.home)
 
+    _, from_a_file, *_ = blocks("docs/reference/setup/installing.md")
     settings = (servers.ROOT / "config" / "server.properties").read_text()
     (terminal.home / "config").mkdir()
     (terminal.home / "config" / "server.properties").write_text(

@@ -1,5 +1,5 @@
-//! Checks that the manual's links lead somewhere, that the pages which the code names exist, and that each
-//! page stays short.
+//! Checks that the manual's links lead somewhere, that the pages and the tests which are named exist, that the
+//! index is whole, and that each page stays short and tells no history.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -37,6 +37,15 @@ fn pages() -> Vec<PathBuf> {
     paths.extend(["compat-tests", "tests"].map(|folder| root().join(folder).join("README.md")));
     paths.retain(|path| has_extension(path, "md"));
     paths
+}
+
+/// The README and the pages in `docs`.
+fn manual() -> Vec<PathBuf> {
+    let mut manual = files_below(&root().join("docs"));
+    manual.retain(|path| has_extension(path, "md"));
+    assert!(!manual.is_empty(), "no page was found");
+    manual.push(root().join("README.md"));
+    manual
 }
 
 /// Returns the lines that are not in a fenced block of code.
@@ -162,13 +171,8 @@ fn every_source_file_in_the_recipes_exists() {
 
 #[test]
 fn each_page_of_the_manual_stays_short() {
-    let mut manual = files_below(&root().join("docs"));
-    manual.retain(|path| has_extension(path, "md"));
-    assert!(!manual.is_empty(), "no page was found");
-    manual.push(root().join("README.md"));
-
     let mut too_long = Vec::new();
-    for page in manual {
+    for page in manual() {
         let words = fs::read_to_string(&page).unwrap().split_whitespace().count();
         if words > PAGE_WORDS_MAX {
             too_long.push(format!("{}: {words}", page.display()));
@@ -179,4 +183,51 @@ fn each_page_of_the_manual_stays_short() {
         "cut or split these pages to {PAGE_WORDS_MAX} words:\n{}",
         too_long.join("\n")
     );
+}
+
+/// So each page is two links from the README.
+#[test]
+fn the_index_links_to_each_page() {
+    let index = root().join("docs/README.md");
+    let links = relative_links(&fs::read_to_string(&index).unwrap());
+    let mut missing = manual();
+    missing.retain(|page| page.starts_with(root().join("docs")) && *page != index);
+    missing.retain(|page| !links.iter().any(|link| root().join("docs").join(link) == *page));
+    assert!(missing.is_empty(), "the index lacks {missing:#?}");
+}
+
+/// A promise is followed by a comment with the path of its test, and a text by which to find the test there.
+#[test]
+fn every_test_that_a_promise_names_exists() {
+    let mut checked = 0;
+    let mut missing = Vec::new();
+    for page in manual().into_iter().chain([root().join("CHANGELOG.md")]) {
+        for rest in fs::read_to_string(&page).unwrap().split("<!-- test: ").skip(1) {
+            let (comment, _) = rest.split_once(" -->").unwrap();
+            let (file, name) = comment.split_once(' ').unwrap();
+            checked += 1;
+            if !fs::read_to_string(root().join(file)).is_ok_and(|text| text.contains(name)) {
+                missing.push(format!("{}: {comment}", page.display()));
+            }
+        }
+    }
+    assert!(checked > 100, "only {checked} tests were named");
+    assert!(missing.is_empty(), "missing tests:\n{}", missing.join("\n"));
+}
+
+#[test]
+fn only_the_changelog_names_earlier_releases() {
+    let changelog = fs::read_to_string(root().join("CHANGELOG.md")).unwrap();
+    let headings = changelog.lines().filter_map(|line| line.strip_prefix("## "));
+    let earlier = Vec::from_iter(headings.skip(1));
+    assert!(earlier.contains(&"0.3.0"), "{earlier:?}");
+    let mut found = Vec::new();
+    for page in manual() {
+        let text = fs::read_to_string(&page).unwrap();
+        let numbers = text.split(|letter: char| !letter.is_ascii_digit() && letter != '.');
+        if numbers.into_iter().any(|number| earlier.contains(&number.trim_end_matches('.'))) {
+            found.push(page);
+        }
+    }
+    assert!(found.is_empty(), "these pages name an earlier release: {found:#?}");
 }
