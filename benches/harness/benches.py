@@ -232,6 +232,19 @@ def one_start(round: Round, system: System) -> None:
         )
 
 
+@bench("dev", rounds=1, seconds=5, systems=("kavka",), starts=True)
+def dev(round: Round, system: System) -> None:
+    """`kavka dev`, from the start of its process until it prints its addresses."""
+    for nodes, label in ((1, "one node"), (3, "three nodes")):
+        for _ in range(15):
+            began = time.monotonic()
+            command = [str(servers.kavka_binary()), "dev", "--nodes", str(nodes)]
+            with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as process:
+                assert process.stdout and process.stdout.readline(), "kavka dev did not start"
+                round.lower(f"{label}: until ready", "ms", (time.monotonic() - began) * 1000)
+                process.terminate()
+
+
 @bench("produce", seconds=75, with_peers=True)
 def bench_produce(round: Round, system: System) -> None:
     produce(round, system, "1 KiB", 1000, warm_up=500)

@@ -1,4 +1,4 @@
-"""The run of `scripts/bench --publish`, and the tables that it writes into the manual.
+"""The run of `scripts/bench --publish`, and the tables that it writes into the manual and the README.
 
 A run replaces all tables, so that the page never mixes the figures of two runs.
 """
@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from harness.figures import Figures, number, ratio
 from harness.systems import ROOT, note
 
-PAGE = ROOT / "docs" / "reference" / "broker" / "performance.md"
+PAGES = (ROOT / "docs" / "reference" / "broker" / "performance.md", ROOT / "README.md")
 MINUTES = 35
 BOTH, ALONE = "apache,kavka", "kavka"
 # The systems and the loads of each bench. The most important come first, because the time may run out.
@@ -20,6 +20,7 @@ BOTH, ALONE = "apache,kavka", "kavka"
 BENCHES = {
     "production": (BOTH, "^(Java|librdkafka), zstd"),
     "startup": (BOTH, ""),
+    "dev": (ALONE, ""),
     "produce": (BOTH, "1 KiB$"),
     "fetch": (BOTH, "1 KiB(, 10 consumers)?$"),
     # It comes before the benches that delete many files, after which ext4 is slow to create files.
@@ -39,6 +40,14 @@ BENCHES = {
 
 # The rows of each table of the page: the text of a row, by the bench and the name of its figure.
 TABLES: dict[str, dict[tuple[str, str], str]] = {
+    "headline": {
+        ("production", "Java, zstd, 5,000 a second: CPU"): "CPU for a record, at 5,000 a second",
+        ("production", "Java, zstd, 5,000 a second: end to end p99"): "p99 from producer to consumer at that rate",
+        ("production", "Java, zstd, full speed: throughput"): "records at full speed",
+        ("production", "resident memory of the three nodes"): "memory of the three nodes",
+        ("startup", "start to first acknowledged record"): "one node, from its start to the first record",
+    },
+    "dev": {("dev", f"{nodes}: until ready"): f"until ready, {nodes}" for nodes in ("one node", "three nodes")},
     "production": {
         **{
             ("production", f"{client}, zstd, {figure}"): f"{client}: {text}"
@@ -173,5 +182,6 @@ def publish(figures: Figures, conditions: Sequence[str]) -> None:
     parts = {name: table(figures, rows) for name, rows in TABLES.items()}
     parts["conditions"] = "\n".join(f"- {line}" for line in conditions)
     marked = re.compile(r"(<!-- bench: ([a-z ]+) -->).*?(<!-- end -->)", re.DOTALL)
-    PAGE.write_text(marked.sub(lambda it: f"{it[1]}\n\n{parts[it[2]]}\n\n{it[3]}", PAGE.read_text()))
-    note(f"written: {PAGE}")
+    for page in PAGES:
+        page.write_text(marked.sub(lambda it: f"{it[1]}\n\n{parts[it[2]]}\n\n{it[3]}", page.read_text()))
+        note(f"written: {page}")
