@@ -5,9 +5,12 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-/// The first `cat` passes on what the nodes write to stderr. If nobody reads that any longer, the second one
-/// goes on waiting for the end of the pipe.
-const SCRIPT: &str = r#"cat >&2; cat; rm -rf -- "$0""#;
+/// The loop passes on what the nodes write to stderr, and goes on if nobody reads that. `command -p` finds
+/// `rm` whatever the PATH is.
+const SCRIPT: &str = r#"
+    trap '' PIPE
+    while IFS= read -r line; do printf '%s\n' "$line" >&2; done
+    command -p rm -rf -- "$0""#;
 
 /// The cleaner reads a pipe that this process and each node hold open. So it sees the pipe's end only when
 /// nobody can write to the folder any more. Dropping this waits for it, so the nodes must have ended by then.

@@ -226,7 +226,10 @@ fn each_wrong_line_gets_one_error_and_changes_nothing() {
 #[test]
 fn nothing_is_left_if_it_is_killed_with_its_group() {
     for orders in [&[][..], &["kill 1"]] {
-        let mut dev = Dev::start(&[]);
+        let temporary = TempDir::new().unwrap();
+        let mut command = dev_command(&temporary, &[]);
+        command.env("PATH", "/nowhere");
+        let mut dev = Dev::spawn(command, temporary);
         let node = address(&dev.json(), 1);
         for line in orders {
             dev.order(line);
