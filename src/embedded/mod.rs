@@ -28,8 +28,12 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 pub use kavka_server::local_cluster::Error;
-use kavka_server::local_cluster::{HANDOVER_TIMEOUT, Layout, START_TIMEOUT};
+use kavka_server::local_cluster::{Layout, START_TIMEOUT};
 use node::EmbeddedNode;
+
+/// How long a stopping broker tries to hand its partitions over. The limit is needed because that cannot
+/// succeed while the quorum has no majority.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Chooses the size and the settings of a [`Cluster`].
 #[derive(Debug, Clone)]

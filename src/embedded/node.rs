@@ -10,6 +10,7 @@ use super::Error;
 use kavka_config::KafkaConfig;
 use kavka_metadata::MetadataCache;
 use kavka_server::ServerError;
+use kavka_server::local_cluster::run_embedded;
 
 pub(super) struct EmbeddedNode {
     config: KafkaConfig,
@@ -49,7 +50,7 @@ impl EmbeddedNode {
             let started = move |cache| drop(shared.set(cache));
             // If the sender is dropped, the node stops without a handover.
             let stop_request = async { stopped.await.unwrap_or_default() };
-            kavka_server::run_embedded(config, Box::new(started), Box::pin(stop_request))
+            run_embedded(config, Box::new(started), Box::pin(stop_request))
         };
         let thread = std::thread::Builder::new().name(format!("kavka-node-{}", self.id()));
         self.run = Some(NodeRun {

@@ -28,12 +28,14 @@ use super::daemon::Launcher;
 use super::{CliError, basic_command, start};
 use kavka_collections::stable_sort::CollectByInsert;
 use kavka_config::properties;
-use kavka_io::http;
 use kavka_io::signals::{StopSignal, StopSignals};
+use kavka_io::{http, platform};
 use kavka_registry::alone::LoneRegistry;
+use kavka_registry::client::RegistryClient;
 use kavka_server::local_cluster::Layout;
 use kavka_shell::Flags;
 use kavka_shell::flags::value;
+use kavka_shell::profiles::DEV_PROFILE_VARIABLE;
 use nodes::Nodes;
 
 /// How often the command looks whether its parent and its nodes still run.
@@ -74,6 +76,9 @@ pub(super) fn run(words: &[OsString]) -> Result<u8, CliError> {
         return nodes::run_in_this_process(Path::new(file)).map(|()| 0);
     }
     let parent = parent_id();
+    if platform::is_adopted() {
+        refuse!("kavka dev ends with the process that starts it, and that has ended already.");
+    }
     let flags = basic_command::parse(flags(Command::new(LAUNCHER.name)), words);
     let flags = flags.map_err(|cause| CliError(format!("kavka dev: {cause}")))?;
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -99,7 +104,6 @@ async fn supervise(flags: &Flags, mut ending: Ending) -> Result<u8, CliError> {
         started = nodes.start_all() => started?,
         signal = ending.next() => return Ok(signal.exit_code()),
     }
-    // Its port listens from here on, and a request waits there until the registry has read its topic.
     let registry = open_registry(nodes.layout())?;
     let registry_url = registry.url();
     let profile = nodes.layout().folder().join("client.properties");
@@ -112,6 +116,12 @@ async fn supervise(flags: &Flags, mut ending: Ending) -> Result<u8, CliError> {
         &addresses.map(|(key, value)| (key.to_owned(), value)).into(),
     )?;
     let work = async {
+        // The registry answers this once it has created its topic.
+        let client = RegistryClient::remote(&registry_url, &BTreeMap::new(), None)?;
+        tokio::select! {
+            subjects = client.subjects() => drop(subjects?),
+            signal = ending.next() => return Ok(signal.exit_code()),
+        }
         match flags.words("command").split_first() {
             Some((program, arguments)) => {
                 let mut command = std::process::Command::new(program);
@@ -120,7 +130,7 @@ async fn supervise(flags: &Flags, mut ending: Ending) -> Result<u8, CliError> {
                     .env("KAFKA_BOOTSTRAP_SERVERS", nodes.layout().bootstrap_servers())
                     .env("SCHEMA_REGISTRY_URL", &registry_url)
                     // Otherwise kavka's tools would go to the user's usual cluster, which may be a real one.
-                    .env("KAVKA_PROFILE", &profile);
+                    .env(DEV_PROFILE_VARIABLE, &profile);
                 user_command::run(command, &mut nodes, &mut ending).await
             }
             None => tokio::select! {

@@ -17,14 +17,16 @@ use crate::first_start::Launch;
 use crate::{CliError, node_config, start};
 use kavka_client::{Address, Connector};
 use kavka_cluster_client::{ClientSettings, Cluster};
+use kavka_config::java::jvm_options;
 use kavka_io::{print_error, threads};
-use kavka_server::local_cluster::{Error, HANDOVER_TIMEOUT, Layout, NodeLayout, START_TIMEOUT};
+use kavka_server::local_cluster::{Error, Layout, NodeLayout, START_TIMEOUT};
 use kavka_server::security::own_connector;
 use kavka_telemetry::logging;
 
 /// `kavka dev`, followed by this and a file, is one node. Only the command itself uses that.
 pub(super) const NODE_FLAG: &str = "--as-node";
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs a node until a signal stops it, or until the command that has started it is gone.
@@ -120,14 +122,15 @@ impl Nodes {
         };
         // The process has not been waited for, so no other one can have its id.
         kill_process(Pid::from_child(&process.0), Signal::TERM)?;
-        let deadline = Instant::now() + 2 * HANDOVER_TIMEOUT;
-        while process.0.try_wait()?.is_none() {
-            if Instant::now() > deadline {
-                refuse!("node {id} did not stop in time, and was killed");
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        loop {
+            match process.0.try_wait()? {
+                Some(status) if status.success() => return Ok(()),
+                Some(status) => refuse!("node {id} has failed while it stopped ({status})"),
+                None if Instant::now() > deadline => refuse!("node {id} was killed after {STOP_TIMEOUT:?}"),
+                None => sleep(POLL_INTERVAL).await,
             }
-            sleep(POLL_INTERVAL).await;
         }
-        Ok(())
     }
 
     /// Tells the user of each node that ends by itself.
@@ -157,6 +160,10 @@ impl Nodes {
             .stdin(Stdio::piped())
             .stdout(log)
             .stderr(self.cleaner.pipe.try_clone()?);
+        // These are meant for the application. For example, a node would take the port of its JMX agent.
+        for variable in jvm_options::variable_names() {
+            command.env_remove(variable);
+        }
         // Ctrl-C must not reach the node, since the user's command may still need it to finish.
         self.processes[index] = Some(NodeProcess(command.process_group(0).spawn()?));
         Ok(())

@@ -1,6 +1,6 @@
 //! Runs the command of `kavka dev -- COMMAND`, passes signals on to it, and reports its end as a shell would.
 
-use std::io::{self, ErrorKind, IsTerminal};
+use std::io::ErrorKind;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use tokio::time::{Instant, sleep_until};
 use super::Ending;
 use super::nodes::Nodes;
 use crate::CliError;
-use kavka_io::print_error;
 use kavka_io::signals::StopSignal;
+use kavka_io::{platform, print_error};
 
 /// A command that has got SIGTERM or SIGHUP is killed after this time.
 const GRACE: Duration = Duration::from_secs(10);
@@ -51,7 +51,7 @@ pub(super) async fn run(
             () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => Signal::KILL,
             received = ending.next() => match received {
                 // The command has got the terminal's Ctrl-C too, and may take a second one for impatience.
-                StopSignal::Interrupt if io::stdin().is_terminal() => continue,
+                StopSignal::Interrupt if platform::is_in_foreground() => continue,
                 StopSignal::Interrupt => Signal::INT,
                 StopSignal::Hangup => Signal::HUP,
                 StopSignal::Terminate => Signal::TERM,

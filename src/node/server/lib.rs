@@ -32,7 +32,6 @@ mod tiered_topics;
 
 use std::io;
 use std::ops::RangeInclusive;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,11 +43,10 @@ use kavka_buckets::Bucket;
 use kavka_concepts::clocks::NodeClock;
 use kavka_config::{ConfigError, KafkaConfig};
 use kavka_io::clock::{Clock, SystemClock};
-use kavka_io::disk::{Disk, SystemDisk};
+use kavka_io::disk::Disk;
 use kavka_io::{http, lookout, signals};
 use kavka_log::LogError;
 use kavka_log::meta_properties::MetaPropertiesError;
-use kavka_metadata::MetadataCache;
 use kavka_network::NetworkError;
 use kavka_network::descriptors::{self, DescriptorBudget};
 use kavka_raft::RaftError;
@@ -185,21 +183,6 @@ pub fn run(
         };
         node.run_until(started, stop).await
     })
-}
-
-/// Runs a node of a [`local_cluster`] in a process that is not its own, so it leaves the signals and the heap
-/// alone. `started` gets the node's metadata once it serves. `stop` gives the time for the controlled
-/// shutdown. Both are boxed, or the caller's crate would compile the whole node again.
-pub fn run_embedded(
-    config: KafkaConfig,
-    started: Box<dyn FnOnce(MetadataCache)>,
-    stop: Pin<Box<dyn Future<Output = Duration>>>,
-) -> Result<(), ServerError> {
-    run_on_own_threads(
-        config,
-        Arc::new(SystemDisk::without_syncs()),
-        async |environment| Node::build(environment)?.run_until(started, stop).await,
-    )
 }
 
 /// Raises the limit of open files, and shares out what the HTTP ports of this process leave of it.

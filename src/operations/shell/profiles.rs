@@ -7,6 +7,9 @@ use super::connection::{BROKERS, has_address};
 use super::{Manner, ToolResult, files};
 use kavka_cluster_client::Properties;
 
+/// The path of the profile that leads to the cluster of `kavka dev`.
+pub const DEV_PROFILE_VARIABLE: &str = "KAVKA_DEV_PROFILE";
+
 /// A property by which the cluster takes a tool for an application.
 pub struct Identity {
     pub(super) key: &'static str,
@@ -31,13 +34,14 @@ pub const TRANSACTIONAL_ID: Identity = Identity {
     effect: "fences any producer that has this id",
 };
 
-/// The properties of the profile that `--profile` has `named`, or else `KAVKA_PROFILE`. Without either, the
-/// profile `default` applies, but not to a tool that was called by Kafka's name for it (`Manner::Stock`).
+/// The properties of the profile that `--profile` has `named`, or else `kavka dev`, or else `KAVKA_PROFILE`.
+/// Otherwise the profile `default` applies, but not to a tool that was called by Kafka's name for it.
 pub(super) fn read(named: Option<&str>, manner: Manner) -> ToolResult<Properties> {
+    // It is a variable of its own, because a shell under `kavka dev` may set KAVKA_PROFILE from its rc file.
+    let of_dev = env::var_os(DEV_PROFILE_VARIABLE).filter(|path| !path.is_empty());
     let variable = env::var("KAVKA_PROFILE").ok().filter(|name| !name.is_empty());
     let path = match (named.or(variable.as_deref()), manner) {
-        // `kavka dev` leads the tools of its command to its cluster in this way.
-        (Some(path), _) if named.is_none() && path.starts_with('/') => Some(PathBuf::from(path)),
+        _ if named.is_none() && of_dev.is_some() => of_dev.map(PathBuf::from),
         (Some(name), _) => Some(existing_path(name)?),
         (None, Manner::Kavka) => path_of("default").filter(|path| path.exists()),
         (None, Manner::Stock) => None,

@@ -1,5 +1,5 @@
-//! Checks that the manual's links lead somewhere, that the pages and the tests which are named exist, that the
-//! index is whole, and that each page stays short and tells no history.
+//! Checks that the manual's links lead somewhere, that the pages and the tests which are named exist, that
+//! the index is whole, and that each page stays short and tells no history.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -225,9 +225,15 @@ fn only_the_changelog_names_earlier_releases() {
     for page in manual() {
         let text = fs::read_to_string(&page).unwrap();
         let numbers = text.split(|letter: char| !letter.is_ascii_digit() && letter != '.');
-        if numbers.into_iter().any(|number| earlier.contains(&number.trim_end_matches('.'))) {
+        if numbers
+            .into_iter()
+            .any(|number| earlier.contains(&number.trim_end_matches('.')))
+        {
             found.push(page);
         }
     }
-    assert!(found.is_empty(), "these pages name an earlier release: {found:#?}");
+    assert!(
+        found.is_empty(),
+        "these pages name an earlier release: {found:#?}"
+    );
 }

@@ -35,6 +35,13 @@ fn is_empty(folder: &TempDir) -> bool {
     std::fs::read_dir(folder).unwrap().next().is_none()
 }
 
+fn is_named_by_a_process(folder: &TempDir) -> bool {
+    std::fs::read_dir("/proc").unwrap().flatten().any(|process| {
+        let words = std::fs::read(process.path().join("cmdline")).unwrap_or_default();
+        String::from_utf8_lossy(&words).contains(folder.path().to_str().unwrap())
+    })
+}
+
 /// Runs it to its end, after which nothing may be left.
 fn run(words: &[&str]) -> Output {
     let temporary = TempDir::new().unwrap();
@@ -105,9 +112,11 @@ impl Dev {
         self.process.wait().unwrap().code()
     }
 
-    fn wait_until_nothing_is_left(&self, address: SocketAddr) {
+    fn wait_until_nothing_is_left(&self) {
         wait_until("the folder is removed", || is_empty(&self.temporary));
-        assert!(TcpStream::connect(address).is_err());
+        wait_until("no process names the folder", || {
+            !is_named_by_a_process(&self.temporary)
+        });
     }
 }
 
@@ -144,8 +153,7 @@ fn one_node_serves_a_group_and_a_schema_and_leaves_nothing() {
 
     dev.signal(Signal::TERM);
     assert_eq!(dev.exit_code(), Some(0));
-    assert!(is_empty(&dev.temporary));
-    assert!(TcpStream::connect(node).is_err());
+    assert!(is_empty(&dev.temporary) && !is_named_by_a_process(&dev.temporary));
     assert_eq!(dev.line(), "", "stdout has only the one line");
 }
 
@@ -230,21 +238,19 @@ fn nothing_is_left_if_it_is_killed_with_its_group() {
         let mut command = dev_command(&temporary, &[]);
         command.env("PATH", "/nowhere");
         let mut dev = Dev::spawn(command, temporary);
-        let node = address(&dev.json(), 1);
+        dev.json();
         for line in orders {
             dev.order(line);
         }
-        assert!(!is_empty(&dev.temporary));
+        assert!(!is_empty(&dev.temporary) && is_named_by_a_process(&dev.temporary));
         kill_process_group(Pid::from_child(&dev.process), Signal::KILL).unwrap();
-        dev.wait_until_nothing_is_left(node);
+        dev.wait_until_nothing_is_left();
     }
 }
 
 #[test]
 fn it_ends_with_its_parent_and_so_does_its_command() {
-    let command =
-        r#"-- sh -c 'echo "{\"bootstrap_servers\": \"$KAFKA_BOOTSTRAP_SERVERS\"}"; exec sleep 600'"#;
-    for words in ["", command] {
+    for words in ["", "-- sh -c 'echo ready; exec sleep 600'"] {
         turns::wait_for_turn();
         let temporary = TempDir::new().unwrap();
         let mut parent = Command::new("sh");
@@ -253,17 +259,35 @@ fn it_ends_with_its_parent_and_so_does_its_command() {
             .arg(program());
         parent.env("TMPDIR", temporary.path()).stdout(Stdio::piped());
         let mut dev = Dev::spawn(parent, temporary);
-        let node = dev.json()["bootstrap_servers"].as_str().unwrap().parse().unwrap();
+        assert_ne!(dev.line(), "");
         dev.signal(Signal::KILL);
-        dev.wait_until_nothing_is_left(node);
+        dev.wait_until_nothing_is_left();
         assert_eq!(dev.line(), "", "no process holds stdout");
     }
+}
+
+#[test]
+fn it_does_not_start_if_its_parent_has_ended_already() {
+    let temporary = TempDir::new().unwrap();
+    // The subshell waits until the shell is gone. A session of its own tells the shell from the adopter.
+    let script = r#"(while kill -0 $$ 2>/dev/null; do sleep 0.01; done; exec "$0" dev 2>&1) &"#;
+    let mut parent = Command::new("setsid");
+    parent.args(["sh", "-c", script]).arg(program());
+    parent.env("TMPDIR", temporary.path()).stdout(Stdio::piped());
+    let mut shell = parent.spawn().unwrap();
+    let mut stdout = BufReader::new(shell.stdout.take().unwrap());
+    shell.wait().unwrap();
+    let mut line = String::new();
+    stdout.read_line(&mut line).unwrap();
+    assert!(line.contains("has ended already"), "{line}");
 }
 
 #[test]
 fn command_gets_the_addresses_and_its_words_and_gives_the_exit_code() {
     let script = r#"
         set -e
+        # A shell's rc file may set this. The tools must not follow it.
+        export KAVKA_PROFILE=production
         echo hello | "$0" console-producer --topic orders
         "$0" console-consumer --topic orders --bootstrap-server "$KAFKA_BOOTSTRAP_SERVERS" --from-beginning --exit-at-end
         "$0" schemas list --url "$SCHEMA_REGISTRY_URL" >&2
@@ -275,8 +299,12 @@ fn command_gets_the_addresses_and_its_words_and_gives_the_exit_code() {
         .arg(program())
         .args(["--help", "--"])
         .arg(OsStr::from_bytes(b"\xff"));
-    // The tools of the command must not follow the user's own profile.
-    let output = command.env("KAVKA_PROFILE", "production").output().unwrap();
+    // A node must not stand in for the application's agent, whose file is missing here.
+    command.env(
+        "JAVA_TOOL_OPTIONS",
+        "-javaagent:jmx_prometheus_javaagent.jar=127.0.0.1:0:/missing.yml",
+    );
+    let output = command.output().unwrap();
     assert_eq!(output.stdout, b"hello\n--help,--,\xff,", "{output:?}");
     assert_eq!(output.status.code(), Some(7));
     assert!(is_empty(&temporary));
@@ -297,7 +325,7 @@ fn command_gets_each_signal_and_can_still_use_the_cluster() {
         trap '"$0" topics --create --topic late; exit 3' INT TERM HUP
         echo ready
         while true; do sleep 0.05; done"#;
-    for signal in [Signal::INT, Signal::TERM] {
+    for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
         let mut dev = Dev::start(&["--", "sh", "-c", script, program().to_str().unwrap()]);
         assert_eq!(dev.line(), "ready\n");
         dev.signal(signal);
@@ -305,6 +333,44 @@ fn command_gets_each_signal_and_can_still_use_the_cluster() {
         assert_eq!(dev.exit_code(), Some(3));
         assert!(is_empty(&dev.temporary));
     }
+}
+
+#[test]
+fn command_that_ignores_sigterm_is_killed() {
+    let mut dev = Dev::start(&["--", "sh", "-c", "trap '' TERM; echo ready; exec sleep 600"]);
+    assert_eq!(dev.line(), "ready\n");
+    dev.signal(Signal::TERM);
+    assert_eq!(dev.exit_code(), Some(137));
+}
+
+#[test]
+fn listener_of_the_clients_can_ask_for_a_login() {
+    let page = include_str!("../../../docs/reference/setup/dev.md");
+    let mut blocks = page
+        .split("```sh\n")
+        .filter_map(|rest| Some(rest.split_once("```")?.0));
+    let block = blocks.find(|block| block.contains("SASL_PLAINTEXT")).unwrap();
+    let temporary = TempDir::new().unwrap();
+    let mut shell = Command::new("sh");
+    shell
+        .args(["-c", &block.replace("kavka dev", "exec \"$0\" dev")])
+        .arg(program());
+    shell.env("TMPDIR", temporary.path()).stdout(Stdio::piped());
+    let mut dev = Dev::spawn(shell, temporary);
+    let ready = dev.json();
+    assert!(
+        Client::connect(address(&ready, 1))
+            .try_call(2, &MetadataRequest::default())
+            .is_none()
+    );
+    let login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=\
+        org.apache.kafka.common.security.plain.PlainLoginModule required username=app password=secret;";
+    let listed = succeed(
+        address(&ready, 1),
+        "topics --list --command-config /dev/stdin",
+        login,
+    );
+    assert!(listed.contains("_schemas"), "{listed}");
 }
 
 #[test]

@@ -37,6 +37,11 @@ const VARIABLES: [(&str, OptionReader); 11] = [
     ("EXTRA_ARGS", OptionReader::Shell),
     ("_JAVA_OPTIONS", OptionReader::Machine),
 ];
+
+/// The names of all variables that may hold options for a JVM.
+pub fn variable_names() -> [&'static str; VARIABLES.len()] {
+    VARIABLES.map(|(name, _)| name)
+}
 /// Kafka's scripts pass these only if `KAFKA_DEBUG` is set.
 const DEBUG_OPTIONS: &str = "JAVA_DEBUG_OPTS";
 const OPTIONS_FILE: &str = "-XX:VMOptionsFile=";

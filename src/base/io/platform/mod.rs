@@ -24,7 +24,7 @@ use std::sync::mpsc::Sender;
 use rustix::process::Pid;
 use tokio::net::TcpStream;
 
-pub use common::refuse_reads_in_background;
+pub use common::{is_adopted, is_in_foreground, refuse_reads_in_background};
 pub(crate) use common::{is_hangup_ignored, memory_bytes};
 
 /// Another process of this user. What the system does not tell is `None` or empty.

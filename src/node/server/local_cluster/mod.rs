@@ -10,24 +10,23 @@ use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::ServerError;
 use super::formatting::{self, FormatOptions};
+use super::{Node, ServerError, run_on_own_threads};
 use kavka_config::{ConfigError, KafkaConfig};
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_io::disk::{Disk, SystemDisk};
+use kavka_metadata::MetadataCache;
 pub use ports::NodePorts;
 
 /// Each node is a voter, and has a dozen threads.
 const NODES_MAX: usize = 9;
 pub const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a stopping broker tries to hand its partitions over. The limit is needed because that cannot
-/// succeed while the quorum has no majority.
-pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a cluster or one of its nodes did not start or stop.
 #[derive(Debug, thiserror::Error)]
@@ -125,6 +124,21 @@ impl std::fmt::Debug for NodeLayout {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(formatter, "node {} at {}", self.config.node_id, self.ports.client)
     }
+}
+
+/// Runs a node without syncs in a process that is not its own, so it leaves the signals and the heap alone.
+/// `started` gets the node's metadata once it serves. `stop` gives the time for the controlled shutdown.
+/// Both are boxed, or the caller's crate would compile the whole node again.
+pub fn run_embedded(
+    config: KafkaConfig,
+    started: Box<dyn FnOnce(MetadataCache)>,
+    stop: Pin<Box<dyn Future<Output = Duration>>>,
+) -> Result<(), ServerError> {
+    run_on_own_threads(
+        config,
+        Arc::new(SystemDisk::without_syncs()),
+        async |environment| Node::build(environment)?.run_until(started, stop).await,
+    )
 }
 
 fn format(config: &KafkaConfig, cluster_id: &str) -> Result<(), Error> {
