@@ -25,6 +25,7 @@ BENCHES = {
     "fetch": (BOTH, "1 KiB(, 10 consumers)?$"),
     # It comes before the benches that delete many files, after which ext4 is slow to create files.
     "partitions": (ALONE, ""),
+    "connections": (ALONE, ""),
     "cluster": (BOTH, "^batches"),
     # This bench runs Apache Kafka's tools against a node of kavka.
     "tools": (ALONE, "list topics|describe a group|produce one record"),
@@ -80,6 +81,7 @@ TABLES: dict[str, dict[tuple[str, str], str]] = {
     "partitions": {
         ("partitions", "10000 partitions: created in"): "time to create 10,000 partitions",
         ("partitions", "10000 partitions: resident memory"): "memory of the node with them",
+        ("connections", "5000 idle connections: memory more"): "memory that 5,000 idle connections add",
     },
     "durable": {
         ("durable", "steady rate, 1,000 partitions: acknowledgement p50"): "median wait for `acks=all`",
