@@ -25,7 +25,7 @@ BENCHES = {
     "fetch": (BOTH, "1 KiB(, 10 consumers)?$"),
     # It comes before the benches that delete many files, after which ext4 is slow to create files.
     "partitions": (ALONE, ""),
-    "connections": (ALONE, ""),
+    "sizing": (ALONE, ""),
     "cluster": (BOTH, "^batches"),
     # This bench runs Apache Kafka's tools against a node of kavka.
     "tools": (ALONE, "list topics|describe a group|produce one record"),
@@ -43,12 +43,17 @@ BENCHES = {
 TABLES: dict[str, dict[tuple[str, str], str]] = {
     "headline": {
         ("production", "Java, zstd, 5,000 a second: CPU"): "CPU for a record, at 5,000 a second",
-        ("production", "Java, zstd, 5,000 a second: end to end p99"): "p99 from producer to consumer at that rate",
+        (
+            "production",
+            "Java, zstd, 5,000 a second: end to end p99",
+        ): "p99 from producer to consumer at that rate",
         ("production", "Java, zstd, full speed: throughput"): "records at full speed",
         ("production", "resident memory of the three nodes"): "memory of the three nodes",
         ("startup", "start to first acknowledged record"): "one node, from its start to the first record",
     },
-    "dev": {("dev", f"{nodes}: until ready"): f"until ready, {nodes}" for nodes in ("one node", "three nodes")},
+    "dev": {
+        ("dev", f"{nodes}: until ready"): f"until ready, {nodes}" for nodes in ("one node", "three nodes")
+    },
     "production": {
         **{
             ("production", f"{client}, zstd, {figure}"): f"{client}: {text}"
@@ -81,7 +86,8 @@ TABLES: dict[str, dict[tuple[str, str], str]] = {
     "partitions": {
         ("partitions", "10000 partitions: created in"): "time to create 10,000 partitions",
         ("partitions", "10000 partitions: resident memory"): "memory of the node with them",
-        ("connections", "5000 idle connections: memory more"): "memory that 5,000 idle connections add",
+        ("sizing", "partitions with records: memory more"): "memory that 4,000 partitions with records add",
+        ("sizing", "idle TLS connections: memory more"): "memory that 5,000 idle TLS connections add",
     },
     "durable": {
         ("durable", "steady rate, 1,000 partitions: acknowledgement p50"): "median wait for `acks=all`",
