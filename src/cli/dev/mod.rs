@@ -64,7 +64,8 @@ fn flags(command: Command) -> Command {
          Without a COMMAND, it prints one line of JSON with the addresses when the cluster is ready. It then takes \
          the lines `kill ID`, `stop ID` and `start ID` from stdin, and answers each with one line. It ends with a \
          signal, or when its parent process does.\n\n\
-         A COMMAND gets the addresses in KAFKA_BOOTSTRAP_SERVERS and SCHEMA_REGISTRY_URL.",
+         A COMMAND gets the addresses in KAFKA_BOOTSTRAP_SERVERS and SCHEMA_REGISTRY_URL, and kavka's \
+         tools find them through KAVKA_DEV_PROFILE.",
     )
 }
 
@@ -75,12 +76,17 @@ pub(super) fn run(words: &[OsString]) -> Result<u8, CliError> {
     {
         return nodes::run_in_this_process(Path::new(file)).map(|()| 0);
     }
+    run_cluster(words).map_err(|CliError(cause)| CliError(format!("kavka dev: {cause}")))
+}
+
+fn run_cluster(words: &[OsString]) -> Result<u8, CliError> {
     let parent = parent_id();
     if platform::is_adopted() {
-        refuse!("kavka dev ends with the process that starts it, and that has ended already.");
+        refuse!("it ends with the process that starts it, and that has ended already");
     }
     let flags = basic_command::parse(flags(Command::new(LAUNCHER.name)), words);
-    let flags = flags.map_err(|cause| CliError(format!("kavka dev: {cause}")))?;
+    let advice = "`kavka dev --help` lists the flags, and a command follows `--`.";
+    let flags = flags.map_err(|cause| CliError(format!("{cause}\n{advice}")))?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

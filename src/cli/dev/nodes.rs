@@ -64,7 +64,7 @@ impl Nodes {
         let cleaner = Cleaner::start(layout.folder());
         let nodes = Self {
             processes: Vec::from_iter(layout.nodes.iter().map(|_| None)),
-            cleaner: cleaner.map_err(|error| CliError(format!("Cannot start /bin/sh: {error}")))?,
+            cleaner: cleaner.map_err(|error| CliError(format!("cannot start /bin/sh: {error}")))?,
             layout,
         };
         for node in &nodes.layout.nodes {
@@ -78,7 +78,7 @@ impl Nodes {
             .take(1)
             .flat_map(|node| node.config.warnings())
         {
-            print_error(&format!("Warning: {warning}"));
+            print_error(&format!("kavka dev: warning: {warning}"));
         }
         Ok(nodes)
     }
@@ -137,7 +137,7 @@ impl Nodes {
     pub(super) async fn watch(&mut self) -> ! {
         loop {
             while let Err(CliError(message)) = self.check_running() {
-                print_error(&message);
+                print_error(&format!("kavka dev: {message}"));
             }
             sleep(WATCH_INTERVAL).await;
         }

@@ -1,11 +1,12 @@
 //! The dialogue with a fixture: one line of JSON when the cluster is ready, and one for each line of stdin.
 
-use std::io::{self, BufRead, Read, Write};
+use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::path::Path;
 
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
+use super::WATCH_INTERVAL;
 use super::nodes::Nodes;
 use crate::CliError;
 use kavka_io::{platform, threads};
@@ -17,7 +18,8 @@ const LINE_BYTES_MAX: u64 = 100;
 /// background of a script has an empty one.
 pub(super) async fn serve(nodes: &mut Nodes, registry_url: &str, profile: &Path) -> Result<!, CliError> {
     let mut lines = lines_of_stdin()?;
-    print_line(&addresses(nodes, registry_url, profile))?;
+    let printed = print_line(addresses(nodes, registry_url, profile)).await;
+    printed.map_err(|error| CliError(format!("cannot print the addresses: {error}")))?;
     loop {
         let line = tokio::select! {
             Some(line) = lines.recv() => line,
@@ -28,7 +30,7 @@ pub(super) async fn serve(nodes: &mut Nodes, registry_url: &str, profile: &Path)
         }
         let answer = carry_out(&line, nodes).await;
         // A fixture may close stdout once it has the addresses.
-        let _ = print_line(&answer.unwrap_or_else(|CliError(message)| json!({ "error": message })));
+        let _ = print_line(answer.unwrap_or_else(|CliError(message)| json!({ "error": message }))).await;
     }
 }
 
@@ -64,8 +66,9 @@ async fn carry_out(line: &str, nodes: &mut Nodes) -> Result<Value, CliError> {
     Ok(json!({ "node": id, "state": state }))
 }
 
-fn print_line(value: &Value) -> io::Result<()> {
-    writeln!(io::stdout(), "{value}")
+/// Another thread writes, so that a reader who has stopped holds up neither the registry nor a signal.
+async fn print_line(value: Value) -> io::Result<()> {
+    threads::spawn_blocking(move || writeln!(io::stdout(), "{value}")).await?
 }
 
 fn lines_of_stdin() -> io::Result<mpsc::Receiver<String>> {
@@ -73,9 +76,12 @@ fn lines_of_stdin() -> io::Result<mpsc::Receiver<String>> {
     platform::refuse_reads_in_background();
     let (sender, lines) = mpsc::channel(1);
     threads::spawn("kavka-stdin", move || {
-        while let Ok(Some(line)) = next_line(&mut io::stdin().lock()) {
-            if sender.blocking_send(line).is_err() {
-                break;
+        while !sender.is_closed() {
+            match next_line(&mut io::stdin().lock()) {
+                Ok(Some(line)) => drop(sender.blocking_send(line)),
+                // The job is in the background, and `fg` may bring it back.
+                Err(_) if io::stdin().is_terminal() => std::thread::sleep(WATCH_INTERVAL),
+                Ok(None) | Err(_) => break,
             }
         }
     })?;

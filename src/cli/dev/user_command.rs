@@ -29,7 +29,7 @@ pub(super) async fn run(
         Ok(child) => child,
         Err(error) => {
             print_error(&format!(
-                "Cannot run {}: {error}",
+                "kavka dev: cannot run {}: {error}",
                 command.get_program().display()
             ));
             return Ok(if error.kind() == ErrorKind::NotFound {

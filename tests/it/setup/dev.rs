@@ -232,6 +232,36 @@ fn each_wrong_line_gets_one_error_and_changes_nothing() {
 }
 
 #[test]
+fn signal_ends_it_although_nobody_reads_its_answers() {
+    let mut dev = Dev::start(&[]);
+    dev.json();
+    // The answers to these lines are far more than a pipe holds.
+    let stdin = dev.process.stdin.as_mut().unwrap();
+    stdin.write_all(&b"x\n".repeat(5000)).unwrap();
+    let waiting_bytes = || rustix::io::ioctl_fionread(dev.stdout.get_ref()).unwrap();
+    wait_until("the pipe is nearly full", || waiting_bytes() > 60_000);
+    dev.signal(Signal::TERM);
+    assert_eq!(dev.exit_code(), Some(0));
+}
+
+#[test]
+fn temporary_folder_that_no_node_can_be_given_is_refused() {
+    for name in [&b"a,b"[..], b"\xff"] {
+        let outer = TempDir::new().unwrap();
+        let odd = outer.path().join(OsStr::from_bytes(name));
+        std::fs::create_dir(&odd).unwrap();
+        let mut command = dev_command(&outer, &["--", "true"]);
+        let output = command.env("TMPDIR", &odd).current_dir(&outer).output().unwrap();
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains("TMPDIR"),
+            "{output:?}"
+        );
+        std::fs::remove_dir(&odd).unwrap();
+        assert!(is_empty(&outer));
+    }
+}
+
+#[test]
 fn nothing_is_left_if_it_is_killed_with_its_group() {
     for orders in [&[][..], &["kill 1"]] {
         let temporary = TempDir::new().unwrap();
@@ -385,7 +415,7 @@ fn mistakes_end_it_with_their_cause_before_the_command_runs() {
             "--override listener.security.protocol.map=CLIENT:SASL_PLAINTEXT",
             "has ended by itself",
         ),
-        ("pytest", "pytest"),
+        ("pytest", "a command follows `--`"),
     ] {
         let output = run(&Vec::from_iter(words.split(' ').chain(["--", "echo", "ran"])));
         assert!(

@@ -40,8 +40,10 @@ pub enum Error {
     NoSuchNode(i32),
     #[error(transparent)]
     Config(#[from] ConfigError),
-    #[error("cannot get a port, a directory or a thread: {0}")]
+    #[error("cannot get a port or a thread: {0}")]
     System(#[from] io::Error),
+    #[error("cannot use the temporary folder, which TMPDIR chooses: {0}")]
+    Folder(String),
     #[error("cannot format node {id}: {reason}")]
     Format { id: i32, reason: String },
     #[error("node {id} has failed: {source}")]
@@ -82,8 +84,13 @@ impl Layout {
             folder: tempfile::Builder::new()
                 .prefix("kavka-")
                 .permissions(private)
-                .tempdir()?,
+                .tempdir()
+                .map_err(|error| Error::Folder(error.to_string()))?,
         };
+        // `log.dirs` is a list in a text, so the data would go into other folders, and stay there.
+        if layout.folder().to_str().is_none_or(|path| path.contains(',')) {
+            return Err(Error::Folder("its path has a comma or is not UTF-8".to_owned()));
+        }
         for (id, ports) in (1..).zip(ports) {
             let dir = layout.folder().join(id.to_string());
             let properties = settings::of_node(id, &ports, &controllers, &dir, given)?;
