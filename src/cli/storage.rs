@@ -229,7 +229,7 @@ fn format(flags: &Flags, out: &mut dyn Write) -> Result<(), CliError> {
         writeln!(
             out,
             "The founding permit is used up, so a new disk only joins the quorum of the other controllers. If \
-             they have none, make a new cluster with `kavka init`."
+             a majority of them has lost its disks, follow docs/reference/broker/quorum.md."
         )?;
     }
     permitted

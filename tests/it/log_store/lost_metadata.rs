@@ -1,12 +1,13 @@
 //! What a node keeps and what it deletes when the metadata differs from what it had when it stopped.
 
 use std::path::PathBuf;
+use std::process::Command;
 
 use kavka_protocol::messages::{DeleteTopicsRequest, MetadataRequest};
 
 use crate::monitoring::metrics;
-use crate::support::cluster::{CONTROLLER_ID, Cluster};
-use crate::support::node::{Node, copy_dir, wait_until};
+use crate::support::cluster::{CLUSTER_ID, CONTROLLER_ID, Cluster};
+use crate::support::node::{Node, copy_dir, program, wait_until};
 use crate::support::ports::Port;
 use crate::support::topic;
 
@@ -72,7 +73,7 @@ fn last_copies_of_the_metadata_survive_two_voters_with_new_disks() {
         assert!(has_in_its_metadata_log(cluster.node(id), "orders"));
     }
 
-    // This is the way back that docs/reference/broker/quorum.md describes.
+    // In a static quorum, one empty voter takes the copy from the voter that has it.
     for id in [1, 2] {
         cluster.node(id).kill();
         cluster.exchange_disk(id);
@@ -93,6 +94,84 @@ fn last_copies_of_the_metadata_survive_two_voters_with_new_disks() {
     }
     assert_eq!(cluster.values("orders", 0), ["kept"]);
     assert_eq!(folders(cluster.node(4), "-stray").len(), 1);
+}
+
+/// Runs commands beside the node's `server.properties`, with the variables of the manual.
+fn type_at(node: &Node, commands: &str) -> String {
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", &format!("kavka() {{ \"$0\" \"$@\"; }}\n{commands}")]);
+    shell
+        .arg(program())
+        .env("DIR", node.data())
+        .env("CLUSTER_ID", CLUSTER_ID);
+    let output = shell.current_dir(node.data().parent().unwrap()).output().unwrap();
+    assert!(output.status.success(), "{commands}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Formats the nodes 1 to 3 anew as a dynamic quorum. Returns their directory ids.
+fn make_dynamic(cluster: &mut Cluster) -> [String; 3] {
+    let directory_ids = [(); 3].map(|()| kavka_concepts::ids::random_uuid());
+    let addresses = [1, 2, 3].map(|id| cluster.node(id).controller_address().to_string());
+    let voters =
+        [0, 1, 2].map(|index| format!("{}@{}:{}", index + 1, addresses[index], directory_ids[index]));
+    for id in 1..=3 {
+        cluster.node(id).configure(&[
+            ("controller.quorum.voters", ""),
+            ("controller.quorum.bootstrap.servers", &addresses.join(",")),
+        ]);
+        let format =
+            r#"rm -r "$DIR"; kavka format -c server.properties -t "$CLUSTER_ID" --initial-controllers"#;
+        type_at(cluster.node(id), &format!("{format} {}", voters.join(",")));
+    }
+    directory_ids
+}
+
+#[test]
+fn steps_of_the_manual_bring_back_a_quorum_that_has_lost_two_disks() {
+    let page = include_str!("../../../docs/reference/broker/quorum.md");
+    let (_, section) = page
+        .split_once("## A majority of the voters has lost its disks")
+        .unwrap();
+    let blocks = section
+        .split("```sh")
+        .skip(1)
+        .map(|rest| rest.split_once("```").unwrap().0);
+    let [find, save, format, put, identify] = Vec::from_iter(blocks.take(5)).try_into().unwrap();
+    let (list_ids, set_id) = identify.split_at(identify.find("sed -i").unwrap());
+    for is_dynamic in [false, true] {
+        let mut cluster = Cluster::formatted(&[1, 2, 3].map(|id| (id, "broker,controller")), &[]);
+        let directory_ids = is_dynamic.then(|| make_dynamic(&mut cluster));
+        let mut cluster = cluster.started();
+        cluster.create_topic("orders", &[&[1, 2, 3]], &[]);
+        cluster.produce("orders", 0, "kept");
+        (1..=3).for_each(|id| cluster.node(id).pause());
+        (1..=3).for_each(|id| cluster.node(id).kill());
+
+        assert!(type_at(cluster.node(3), find).contains("partitionLeaderEpoch"));
+        type_at(cluster.node(3), save);
+        let saved = cluster.node(3).data().with_file_name("saved");
+        for id in [1, 2] {
+            let node = cluster.node(id);
+            std::fs::remove_dir_all(node.data()).unwrap();
+            copy_dir(&saved, &node.data().with_file_name("saved"));
+            match is_dynamic {
+                true => type_at(node, format),
+                false => type_at(node, &format.replace("--no-initial-controllers", "")),
+            };
+            type_at(node, put);
+            if let Some(directory_ids) = &directory_ids {
+                let old_id = &directory_ids[id as usize - 1];
+                let voter = format!(r#""voterId":{id},"voterDirectoryId":"{old_id}""#);
+                assert!(type_at(node, list_ids).contains(&voter));
+                type_at(node, &format!("OLD_ID={old_id}\n{set_id}"));
+            }
+        }
+        let cluster = cluster.started();
+        cluster.wait_for_isr("orders", 0, &[1, 2, 3]);
+        cluster.produce("orders", 0, "new");
+        assert_eq!(cluster.values("orders", 0), ["kept", "new"]);
+    }
 }
 
 #[test]

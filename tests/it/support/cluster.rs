@@ -16,7 +16,7 @@ use super::client::Client;
 use super::node::{Node, kavka_command, wait_until};
 use super::topic;
 
-const CLUSTER_ID: &str = "a2F2a2EtY2x1c3Rlci1pdA";
+pub const CLUSTER_ID: &str = "a2F2a2EtY2x1c3Rlci1pdA";
 /// The id of the controller in [`Cluster::with_own_controller`].
 pub const CONTROLLER_ID: i32 = 100;
 
