@@ -30,11 +30,12 @@ pub(super) const COMMAND: BasicCommand = BasicCommand {
 
 fn flags(command: Command) -> Command {
     let ready = "The node must also follow the quorum and be in sync for all its partitions that have a \
-         leader. Wait for this between the nodes of a rolling restart.";
+         leader. With several addresses, all must be ready. Wait for this between the nodes of a rolling \
+         restart.";
     let local = "Asks the node that runs among this user's processes, however it was started. This is the image's \
                  health check, so it passes if no node runs and no variable describes one.";
     let profile = "Takes the addresses and the login from ~/.config/kavka/NAME.properties. --bootstrap-server \
-                   can choose among these addresses, and --ready needs a single one.";
+                   can choose among these addresses.";
     let without_flags = "Without an address, it checks all roles of the node that the KAFKA_* variables describe, or \
                          else localhost:9092. Without --command-config, it asks that node with the node's own credentials.";
     command.after_help(without_flags).args([
@@ -67,7 +68,7 @@ fn run(flags: &Flags, arguments: &[OsString]) -> Result<(), CliError> {
     let connector = Connector::new(CLIENT_ID, TIMEOUT);
     let mut connector = command_config::apply(client_settings.as_deref(), connector)?;
     if !nodes.is_empty() {
-        return check_any(nodes, &connector, question);
+        return check_nodes(nodes, &connector, question);
     }
     let config = match is_local {
         true => local_node(arguments)?,
@@ -89,7 +90,7 @@ fn run(flags: &Flags, arguments: &[OsString]) -> Result<(), CliError> {
         None if is_local => return super::print("No node runs here, and no variable describes one.\n"),
         None => (ProcessRole::Broker, Address::new("localhost", 9092)),
     };
-    check_any(vec![node], &connector, question)
+    check_nodes(vec![node], &connector, question)
 }
 
 fn check_profile(
@@ -112,11 +113,7 @@ fn check_profile(
         refuse!("{address} is not an address of the profile {name}; use --command-config for another node");
     }
     let nodes = if chosen.is_empty() { all } else { chosen };
-    // A rolling restart must not go on just because another node is ready.
-    if question.must_be_ready && nodes.len() > 1 {
-        refuse!("--ready asks one node; choose one of the profile's addresses with --bootstrap-server");
-    }
-    check_any(nodes, &settings.connector, question)
+    check_nodes(nodes, &settings.connector, question)
 }
 
 fn named_nodes(flags: &Flags) -> Result<Vec<(ProcessRole, Address)>, CliError> {
@@ -157,8 +154,9 @@ fn local_node(arguments: &[OsString]) -> Result<Option<KafkaConfig>, CliError> {
     Ok(Some(KafkaConfig::from_properties(node.properties?)?))
 }
 
-/// Passes if one of the nodes does.
-fn check_any(
+/// Passes if one of the nodes does. With `--ready` all must, because a rolling restart must not go on just
+/// because another node is ready.
+fn check_nodes(
     nodes: Vec<(ProcessRole, Address)>,
     connector: &Connector,
     question: HealthQuestion,
@@ -179,9 +177,13 @@ fn check_any(
         };
         let checked = checked.and_then(|()| runtime.block_on(check_node_itself(&node, question)));
         match checked {
+            Ok(()) if question.must_be_ready => {}
             Ok(()) => return Ok(()),
             Err(CliError(reason)) => failures.push(format!("{address}: {reason}")),
         }
+    }
+    if failures.is_empty() {
+        return Ok(());
     }
     Err(CliError(failures.join("; ")))
 }
@@ -289,7 +291,7 @@ fn if_served<T>(result: ClusterResult<T>) -> ClusterResult<Option<T>> {
     }
 }
 
-/// Words a request that got no response. It leaves the address out, because `check_any` puts that in front.
+/// Words a request that got no response. It leaves the address out, because `check_nodes` puts that in front.
 fn no_response(_: &Address, error: &ClientError) -> String {
     let ended = |source: &dyn std::fmt::Display| {
         format!(

@@ -143,7 +143,8 @@ fn profile_is_read_only_if_the_flag_names_it() {
     assert_eq!(complaint(&format!("--bootstrap-server {up}")), None);
     let foreign = format!("--profile both --bootstrap-server {}", node.controller_address());
     for (flags, words) in [
-        ("--profile both --ready", "--ready asks one node"),
+        ("--profile both --ready", &*down),
+        (&format!("--ready --bootstrap-server {up},{down}"), &down),
         ("--profile default", "security.protocol"),
         ("--profile missing", "There is no profile"),
         (&foreign, "is not an address of the profile"),
