@@ -34,8 +34,10 @@ def sizing(round: Round, system: System) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(options["tls_authority"])
-    with contextlib.ExitStack() as connections:
-        for _ in range(CONNECTIONS):
-            connection = wire.Connection(f"127.0.0.1:{options['tls_port']}", tls=context)
-            connections.enter_context(connection).ask("Metadata", 12, topics=[])
+    with contextlib.ExitStack() as stack:
+        address = f"127.0.0.1:{options['tls_port']}"
+        connections = [stack.enter_context(wire.Connection(address, tls=context)) for _ in range(CONNECTIONS)]
+        # Right after its handshake, each request would wait 40 ms for a delayed acknowledgement of TCP.
+        for connection in connections:
+            connection.ask("Metadata", 12, topics=[])
         round.lower("idle TLS connections: memory more", "MiB", settled_memory_mib(system) - with_records)
