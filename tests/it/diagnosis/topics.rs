@@ -5,7 +5,7 @@ use super::Operator;
 use super::reports::Gauges;
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
-use crate::support::node::Node;
+use crate::support::node::{Node, wait_until};
 use crate::support::topic;
 
 #[test]
@@ -31,6 +31,30 @@ fn missing_logs_are_trouble_if_the_loss_is_sure_and_advice_if_it_is_possible() {
     let copied = operator.sees("log_shortened", ": copied-0.").json;
     assert!(copied["level"] == "advice" && copied.to_string().contains("if another replica was in sync"));
     gauges.count("log_shortened", 3);
+}
+
+#[test]
+fn log_that_a_killed_broker_never_made_is_not_missing() {
+    // With a long session, the paused broker can still be given a new topic.
+    let settings = [
+        ("broker.session.timeout.ms", "20000"),
+        ("replica.high.watermark.checkpoint.interval.ms", "50"),
+    ];
+    let mut cluster = Cluster::formatted(&[(1, "broker,controller"), (2, "broker")], &settings).started();
+    cluster.create_topic("orders", &[&[2]], &[]);
+    cluster.produce("orders", 0, "value");
+    let data = cluster.node(2).data();
+    wait_until("a checkpoint names the log", || {
+        let checkpoint = std::fs::read_to_string(data.join("replication-offset-checkpoint"));
+        checkpoint.is_ok_and(|text| text.contains("orders")) && data.join(".kavka_boot").exists()
+    });
+    cluster.node(2).pause();
+    cluster.create_topic("new", &[&[2]], &[]);
+    cluster.node(2).kill();
+    std::fs::remove_dir_all(data.join("orders-0")).unwrap();
+    cluster.node(2).start_again();
+    // The list of names would begin with new-0.
+    Operator::at(cluster.node(1)).sees("log_shortened", "than they were: orders-0.");
 }
 
 #[test]

@@ -618,7 +618,7 @@ impl LoadingWhenToldToEnd {
         Self {
             disk,
             before,
-            loaded,
+            loaded: loaded.map(drop),
             manager,
         }
     }

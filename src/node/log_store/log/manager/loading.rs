@@ -25,6 +25,7 @@ use crate::error::unless_disk_full;
 use crate::recovery::{CheckpointedOffsets, LogLoader};
 use crate::unified_log::durable::make_durable;
 use crate::{LogError, LogManager, RecoveryProgress, UnifiedLog};
+use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_config::LogConfig;
 use kavka_protocol::internal_topics::CLUSTER_METADATA_TOPIC;
@@ -42,6 +43,8 @@ struct LoadedDir {
     managed: Arc<ManagedDir>,
     /// The partitions that its checkpoints mention.
     checkpointed: Vec<TopicPartition>,
+    /// The last process was killed, but the machine has stayed up, and the checkpoints are there.
+    has_outlived_a_kill: bool,
 }
 
 /// What the checkpoints of one directory hold.
@@ -91,11 +94,15 @@ impl LogManager {
     ///
     /// No directory counts as loaded until all are. A shutdown before that leaves the checkpoints as they
     /// were, and is as clean as the one before.
+    ///
+    /// If all directories have outlived a kill, this returns the partitions that had logs at the last
+    /// checkpoint. After any other end, nothing tells which logs there were, because the directories may be
+    /// new or come from a backup.
     pub fn load_logs(
         &self,
         config_of: &(dyn Fn(&str) -> LogConfig + Sync),
         standing_of: &(dyn Fn(&UnifiedLog) -> LogStanding + Sync),
-    ) -> Result<(), LogError> {
+    ) -> Result<Option<BTreeSet<TopicPartition>>, LogError> {
         let _loading = self.loading.lock();
         if self.is_stopping.load(Ordering::Acquire) {
             return Err(LogError::ShuttingDown);
@@ -105,10 +112,7 @@ impl LogManager {
         let dirs: Vec<_> = self.online_dirs().cloned().collect();
         in_parallel(&dirs, dirs.len(), |dir| {
             match self.load_dir(dir, config_of, standing_of, &loaded) {
-                Ok(checkpointed) => loaded_dirs.lock().push(LoadedDir {
-                    managed: Arc::clone(dir),
-                    checkpointed,
-                }),
+                Ok(loaded_dir) => loaded_dirs.lock().push(loaded_dir),
                 Err(error) if dir.dir.is_online() => return Err(error),
                 // The node goes on without a directory that has failed.
                 Err(_) => {}
@@ -129,9 +133,12 @@ impl LogManager {
         // A partition with one replica shows all its records from its first fetch on, also after a crash.
         let only_copies = std::mem::take(&mut *self.only_copies.lock());
         make_durable(only_copies.iter().filter_map(|name| logs.get(name)));
-        self.publish_logs(logs, future_logs, &loaded_dirs.into_inner());
+        let loaded_dirs = loaded_dirs.into_inner();
+        self.publish_logs(logs, future_logs, &loaded_dirs);
         self.seal_dirs();
-        Ok(())
+        let survivors = loaded_dirs.iter().filter(|dir| dir.has_outlived_a_kill).count();
+        let checkpointed = loaded_dirs.into_iter().flat_map(|dir| dir.checkpointed);
+        Ok((survivors >= self.config.log_dirs.len()).then(|| checkpointed.collect_by_insert()))
     }
 
     /// Makes the loaded logs the manager's, and then marks their directories as loaded.
@@ -139,6 +146,7 @@ impl LogManager {
         for LoadedDir {
             managed,
             checkpointed,
+            ..
         } in loaded_dirs
         {
             // The checkpoints name a log that is gone if it became a stray, or if the process died between a
@@ -189,7 +197,7 @@ impl LogManager {
         self.is_stopping.store(true, Ordering::Release);
     }
 
-    /// Adds one directory's logs to `loaded`. Returns the partitions that its checkpoints mention.
+    /// Adds one directory's logs to `loaded`.
     ///
     /// It removes the mark of a clean shutdown, replays the journal, finishes the swaps of logs that were
     /// fetched anew, reads the checkpoints, and then loads the folders.
@@ -199,7 +207,7 @@ impl LogManager {
         config_of: &(dyn Fn(&str) -> LogConfig + Sync),
         standing_of: &(dyn Fn(&UnifiedLog) -> LogStanding + Sync),
         loaded: &Mutex<FoundLogs>,
-    ) -> Result<Vec<TopicPartition>, LogError> {
+    ) -> Result<LoadedDir, LogError> {
         if dir.had_clean_shutdown {
             // From here on, a crash must not look like a clean shutdown.
             dir.dir.remove_durably(CLEAN_SHUTDOWN)?;
@@ -243,7 +251,13 @@ impl LogManager {
         checkpointed.extend(checkpoints.recovery_points.into_keys());
         checkpointed.extend(checkpoints.log_start_offsets.into_keys());
         checkpointed.extend(checkpoints.high_watermarks.into_keys());
-        Ok(checkpointed)
+        Ok(LoadedDir {
+            managed: Arc::clone(dir),
+            checkpointed,
+            has_outlived_a_kill: !dir.had_clean_shutdown
+                && dir.dir.boot_marker.was_found()
+                && !is_checkpoint_lost,
+        })
     }
 
     /// The folders of all partitions in the directory, except that of the metadata log.

@@ -42,9 +42,13 @@ impl LogManager {
         }
     }
 
-    /// Takes back both claims, for all directories. `finding` says how the partition's log falls short.
-    pub fn note_missing_records(&self, partition: &TopicPartition, finding: &str) {
+    pub(super) fn note_missing_records(&self, partition: &TopicPartition, finding: &str) {
         self.note_shortened(partition);
+        self.take_back_claims(partition, finding);
+    }
+
+    /// Takes back both claims, for all directories. `finding` says how the partition's log falls short.
+    pub fn take_back_claims(&self, partition: &TopicPartition, finding: &str) {
         // Only a test can switch this rule off.
         if is_off(Rule::UncleanWithoutRecords) {
             return;

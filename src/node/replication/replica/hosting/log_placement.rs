@@ -170,8 +170,8 @@ impl ReplicaManager {
         let removed = LazyLock::new(|| self.removals(image));
         let standing_of =
             |log: &UnifiedLog| self.standing_of(image, log, |removal| removed.contains(&removal));
-        self.log_manager().load_logs(&config_of, &standing_of)?;
-        self.note_missing_logs(image);
+        let before_kill = self.log_manager().load_logs(&config_of, &standing_of)?;
+        self.note_missing_logs(image, before_kill.as_ref());
         Ok(())
     }
 

@@ -1,6 +1,7 @@
 //! What the controller needs to know of this broker's logs to elect the best one: their epochs and ends while
 //! a partition has no leader, and whether a start has found a log missing.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::context::ReplicationContext;
@@ -57,8 +58,15 @@ impl ReplicaManager {
     /// Notes a loss if a log is gone that the controller relies on, so that the broker claims no clean
     /// shutdown. It goes by the metadata, because the checkpoints may have been removed with the logs.
     ///
+    /// A broker that is killed may not yet have made the log of a new partition. So after a kill,
+    /// `kavka status` names only the logs that were there `before_kill`. The claims go in any case.
+    ///
     /// Must run after the logs are loaded and before empty ones take the place of those that are gone.
-    pub(crate) fn note_missing_logs(&self, image: &MetadataImage) {
+    pub(crate) fn note_missing_logs(
+        &self,
+        image: &MetadataImage,
+        before_kill: Option<&BTreeSet<TopicPartition>>,
+    ) {
         let (node_id, mut is_first) = (self.config.node_id, true);
         for (topic, index, partition) in image.topics.partitions() {
             let is_relied_on = partition.isr.contains(&node_id)
@@ -68,14 +76,15 @@ impl ReplicaManager {
                 continue;
             }
             let name = TopicPartition::new(topic.name.clone(), index);
-            if self.log_manager().get(&name).is_none() {
-                // Taking the claims back touches each disk, and once is enough.
-                match std::mem::take(&mut is_first) {
-                    true => self
-                        .log_manager()
-                        .note_missing_records(&name, "the log is not there"),
-                    false => self.log_manager().note_shortened(&name),
-                }
+            if self.log_manager().get(&name).is_some() {
+                continue;
+            }
+            // Taking the claims back touches each disk, and once is enough.
+            if std::mem::take(&mut is_first) {
+                self.log_manager().take_back_claims(&name, "the log is not there");
+            }
+            if before_kill.is_none_or(|names| names.contains(&name)) {
+                self.log_manager().note_shortened(&name);
             }
         }
     }
