@@ -75,6 +75,21 @@ impl Dev {
         Self::spawn(dev_command(&temporary, words), temporary)
     }
 
+    /// Runs a line of bash in a terminal, whose keyboard is the process's stdin. The program is `$KAVKA`.
+    fn in_terminal(line: &str) -> Self {
+        turns::wait_for_turn();
+        let temporary = TempDir::new().unwrap();
+        let mut command = Command::new("script");
+        command.args(["--quiet", "--return", "--command", line, "/dev/null"]);
+        command.env("SHELL", "/bin/bash").env("KAVKA", program());
+        command.env("TMPDIR", temporary.path()).stdout(Stdio::piped());
+        Self::spawn(command, temporary)
+    }
+
+    fn press(&self, keys: &str) {
+        write!(self.process.stdin.as_ref().unwrap(), "{keys}").unwrap();
+    }
+
     fn spawn(mut command: Command, temporary: TempDir) -> Self {
         command
             .stdin(Stdio::piped())
@@ -363,6 +378,31 @@ fn command_gets_each_signal_and_can_still_use_the_cluster() {
         assert_eq!(dev.exit_code(), Some(3));
         assert!(is_empty(&dev.temporary));
     }
+}
+
+#[test]
+fn ctrl_c_of_the_terminal_is_not_passed_on_a_second_time() {
+    // In a session of its own, the command gets only the signals that are passed on.
+    let script =
+        r#"trap "echo INT" INT; trap "echo TERM; exit" TERM; echo $PPID; while :; do sleep 0.05; done"#;
+    let mut dev = Dev::in_terminal(&format!(r#"exec "$KAVKA" dev -- setsid sh -c '{script}'"#));
+    let process = Pid::from_raw(dev.line().trim().parse().unwrap()).unwrap();
+    dev.press("\x03\n");
+    assert_eq!(dev.line(), "^C\r\n");
+    kill_process(process, Signal::TERM).unwrap();
+    assert_eq!(dev.line(), "TERM\r\n");
+    dev.wait_until_nothing_is_left();
+}
+
+#[test]
+fn job_in_the_background_serves_and_takes_orders_after_fg() {
+    let mut dev = Dev::in_terminal(r#"set -m; stty -echo; "$KAVKA" dev & read; fg >/dev/null"#);
+    let ready = dev.json();
+    assert_eq!(registry(&ready).register("orders-value", "Order"), 1);
+    dev.press("\n");
+    assert_eq!(dev.order("kill 1")["state"], "killed");
+    dev.press("\x03");
+    dev.wait_until_nothing_is_left();
 }
 
 #[test]
