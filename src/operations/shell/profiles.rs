@@ -40,11 +40,11 @@ pub(super) fn read(named: Option<&str>, manner: Manner) -> ToolResult<Properties
     // It is a variable of its own, because a shell under `kavka dev` may set KAVKA_PROFILE from its rc file.
     let of_dev = env::var_os(DEV_PROFILE_VARIABLE).filter(|path| !path.is_empty());
     let variable = env::var("KAVKA_PROFILE").ok().filter(|name| !name.is_empty());
-    let path = match (named.or(variable.as_deref()), manner) {
-        _ if named.is_none() && of_dev.is_some() => of_dev.map(PathBuf::from),
-        (Some(name), _) => Some(existing_path(name)?),
-        (None, Manner::Kavka) => path_of("default").filter(|path| path.exists()),
-        (None, Manner::Stock) => None,
+    let path = match (named, of_dev, variable.as_deref(), manner) {
+        (Some(name), ..) | (None, None, Some(name), _) => Some(existing_path(name)?),
+        (None, Some(path), ..) => Some(PathBuf::from(path)),
+        (None, None, None, Manner::Kavka) => path_of("default").filter(|path| path.exists()),
+        (None, None, None, Manner::Stock) => None,
     };
     let Some(path) = path else {
         return Ok(Properties::default());
