@@ -166,6 +166,9 @@ pub struct MirrorEntry {
     /// When the newest safe positions were read at the source.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub safe_ms: Option<i64>,
+    /// When `reverse` first started, or the user last confirmed a failover. A later promotion may be a drill.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub confirmed_ms: Option<i64>,
 }
 
 /// The topics to which groups may have written before their safe positions.

@@ -52,6 +52,13 @@ fn accept_loss_flag() -> Arg {
     )
 }
 
+fn confirm_failover_flag() -> Arg {
+    switch(
+        "confirm-failover",
+        "Confirms that the promotions since the first start of reverse were no drill, and exits.",
+    )
+}
+
 fn wait_flag() -> Arg {
     value(
         "wait",
@@ -113,7 +120,7 @@ fn flags(command: Command) -> Command {
                 "reverse",
                 "Like run, but copies promoted topics back, for a failback. The source must be kavka.",
             )
-            .arg(accept_loss_in_status()),
+            .args([accept_loss_in_status(), confirm_failover_flag()]),
             named(
                 "recopy",
                 "Lists the records of stopped or incomplete topics that only the destination has. With \
@@ -187,6 +194,7 @@ async fn run(call: &Call) -> ToolResult {
                 })
                 .await?;
         }
+        Some("reverse") if flags.has("confirm-failover") => mirror.confirm_failover().await?,
         _ => copy(&mirror).await?,
     }
     Ok(())

@@ -173,6 +173,36 @@ fn way_back_discards_records_only_on_request() {
 }
 
 #[test]
+fn way_back_that_is_left_running_copies_nothing_of_a_drill() {
+    let (old, new, mut mirror) = mirrored();
+    mirror.expect("promote --force --topics orders", 0, &[]);
+    produce(&new, "orders", "e").unwrap();
+    mirror.start("reverse");
+    wait_for(&old, "get-offsets --topic orders", "orders:0:5");
+
+    mirror.expect("promote --force --topics other", 0, &[]);
+    topic::create(&mut Client::connect(new.address()), "output", 1, &[]);
+    for name in ["other", "output"] {
+        produce(&new, name, "drill").unwrap();
+    }
+    // A supervisor may restart it at any time. A copier also looks at the topics as soon as it starts.
+    mirror.kill();
+    mirror.start("reverse");
+    wait_until("the copier has seen the drill", || {
+        assert_eq!(values(&old, "other"), "a b c d");
+        mirror.log().contains("output is left out")
+    });
+    mirror.wait_for("other is left out");
+    assert!(!run(&old, "topics --list").contains("output"));
+    assert!(run(&old, "topics --describe --topic other").contains("max.message.bytes=5000"));
+
+    mirror.kill();
+    mirror.expect("reverse --confirm-failover", 0, &[]);
+    mirror.start("reverse");
+    wait_for(&old, "get-offsets --topic o.*", "other:0:5\noutput:0:1");
+}
+
+#[test]
 fn record_that_was_written_while_the_mark_was_off_is_not_taken_for_a_copy() {
     let (old, new, mirror) = mirrored();
     let set_limit = |bytes| {

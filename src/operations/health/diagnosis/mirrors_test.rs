@@ -22,6 +22,7 @@ fn mirrors(phase: Phase, is_marked: bool, now_ms: i64) -> Mirrors {
         source_cluster_id: "source".into(),
         is_reversed: true,
         safe_ms: None,
+        confirmed_ms: None,
     };
     let topic = TopicEntry {
         mirror: MIRROR.into(),

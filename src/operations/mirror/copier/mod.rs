@@ -174,25 +174,26 @@ impl Mirror {
         self.store
             .create_if_absent(self.settings.replication_factor)
             .await?;
-        let entry = MirrorEntry {
-            owner: fastrand::u64(..1 << 53),
-            source_cluster_id,
-            is_reversed: self.settings.is_reversed,
-            safe_ms: self
-                .state()
-                .mirrors
-                .get(&self.settings.name)
-                .and_then(|it| it.safe_ms),
-        };
-        let name = &self.settings.name;
+        let (name, is_reversed) = (&self.settings.name, self.settings.is_reversed);
+        let owner = fastrand::u64(..1 << 53);
         let claim = |state: &State| {
-            self.check_source_id(state, &entry.source_cluster_id)?;
+            self.check_source_id(state, &source_cluster_id)?;
+            let former = state.mirrors.get(name);
+            // Only the first start confirms a failover, because a supervisor may restart it during a drill.
+            let first_ms = is_reversed.then(|| self.clock.now_ms());
+            let entry = MirrorEntry {
+                owner,
+                source_cluster_id: source_cluster_id.clone(),
+                is_reversed,
+                safe_ms: former.and_then(|it| it.safe_ms),
+                confirmed_ms: former.and_then(|it| it.confirmed_ms).or(first_ms),
+            };
             Ok(vec![Change::put(name, &entry)])
         };
         self.store.update(&claim).await?;
-        self.store.demand_owner(name, entry.owner);
+        self.store.demand_owner(name, owner);
         self.say(format!("The mirror {name} has started."));
-        Ok(entry.source_cluster_id)
+        Ok(source_cluster_id)
     }
 
     /// The topics that this mirror copies now.

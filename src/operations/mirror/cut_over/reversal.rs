@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream};
 
+use super::confirmation::may_be_of_drill;
 use crate::clusters::removal_of_parts;
 use crate::configs::limits;
 use crate::{Mirror, Settings, history, retention};
@@ -36,7 +37,7 @@ pub(crate) enum Relation {
     Returning,
     /// It is a copy of the destination's topic that is not promoted yet.
     CopiedFromHere,
-    /// Its name is in use at the destination.
+    /// It is left out for this reason, such as that its name is in use at the destination.
     Taken(String),
 }
 
@@ -54,7 +55,7 @@ pub(crate) fn relation(
         .get(name)
         .filter(|it| id.is_some() && it.source_id == id && it.id == id_of(original));
     let is_promoted = |entry: &TopicEntry| matches!(entry.phase, Phase::Promoted { .. });
-    match (own, theirs) {
+    let relation = match (own, theirs) {
         (Some(own), Some(theirs))
             if is_promoted(own) && is_promoted(theirs) && theirs.reversals > own.reversals =>
         {
@@ -68,11 +69,9 @@ pub(crate) fn relation(
         (Some(_), _) => Relation::Known,
         (None, Some(theirs)) if is_promoted(theirs) => Relation::Returning,
         (None, Some(_)) => Relation::CopiedFromHere,
-        (None, None) if id.is_some() && settings.is_reversed && upstream.mirrors.is_empty() => {
-            Relation::Taken(format!(
-                "The source's {STATE_TOPIC} cannot be read, so it is not known where the copy has ended."
-            ))
-        }
+        (None, None) if settings.is_reversed && upstream.mirrors.is_empty() => Relation::Taken(format!(
+            "The source's {STATE_TOPIC} cannot be read, so it is not known where the copy has ended."
+        )),
         (None, None) if id.is_some() => Relation::Taken(
             "The destination has a topic of that name. Name it in topics.exclude, or delete that one if \
              nobody needs its records."
@@ -89,6 +88,19 @@ pub(crate) fn relation(
             Relation::CopiedFromHere
         }
         (None, None) => Relation::New,
+    };
+    match relation {
+        Relation::New | Relation::Returning
+            if may_be_of_drill(settings, (name, &id_of(original)), state, upstream) =>
+        {
+            Relation::Taken(
+                "It may hold the records of a drill. If production has really moved to the source, run \
+                 `kavka mirror reverse --confirm-failover`. If the failback is over, stop `kavka mirror \
+                 reverse`."
+                    .to_owned(),
+            )
+        }
+        relation => relation,
     }
 }
 

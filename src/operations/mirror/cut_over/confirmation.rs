@@ -1,0 +1,118 @@
+//! Keeps `reverse` from copying the topics of a drill into production.
+//!
+//! Both clusters look the same after a drill's promotion as after a real one, so only the user can tell them
+//! apart. The first start of `reverse` confirms the promotions up to then. Later ones need a command that
+//! ends at once, so that no supervisor is set up to repeat it.
+
+use crate::{Mirror, Settings};
+use kavka_cluster_client::mirror_state::{Change, Phase, State, TopicEntry};
+use kavka_copying::{CopyResult, refuse};
+
+fn promoted_ms(entry: &TopicEntry) -> Option<i64> {
+    match entry.phase {
+        Phase::Opening { at_ms } | Phase::Promoted { at_ms } => Some(at_ms),
+        _ => None,
+    }
+}
+
+/// True if a failback must not begin to copy the source's topic that has this name and id.
+pub(super) fn may_be_of_drill(
+    settings: &Settings,
+    (name, id): (&str, &Option<String>),
+    state: &State,
+    upstream: &State,
+) -> bool {
+    let mirror = state.mirrors.get(&settings.name).filter(|_| settings.is_reversed);
+    let Some(confirmed_ms) = mirror.and_then(|it| it.confirmed_ms) else {
+        return false;
+    };
+    let theirs = upstream.topics.get(name).filter(|it| it.id == *id);
+    if let Some(at_ms) = theirs.and_then(promoted_ms) {
+        return at_ms > confirmed_ms;
+    }
+    // A topic that was created at the source is production's only while production runs there, and no drill.
+    let is_back = |name: &str, theirs: &TopicEntry| {
+        let own = state.topics.get(name);
+        own.is_some_and(|own| own.reversals > theirs.reversals && promoted_ms(own).is_some())
+    };
+    let away = upstream
+        .topics
+        .iter()
+        .filter(|(name, it)| !is_back(name, it) && settings.has_topic(name));
+    let latest_ms = away.filter_map(|(_, it)| promoted_ms(it)).max();
+    latest_ms.is_none_or(|at_ms| at_ms > confirmed_ms)
+}
+
+impl Mirror {
+    pub(crate) async fn confirm_failover(&self) -> CopyResult {
+        let name = &self.settings.name;
+        self.store.refresh().await?;
+        let confirm = |state: &State| {
+            let Some(mut entry) = state.mirrors.get(name).cloned() else {
+                refuse!("The mirror {name} has never copied back. Start it without --confirm-failover.");
+            };
+            entry.confirmed_ms = Some(self.clock.now_ms());
+            Ok(vec![Change::put(name, &entry)])
+        };
+        self.store.update(&confirm).await?;
+        self.say(
+            "While `kavka mirror reverse` runs, it copies back the topics that were promoted until now.",
+        );
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod confirmation_test {
+    use super::*;
+    use kavka_cluster_client::Properties;
+    use kavka_cluster_client::mirror_state::MirrorEntry;
+
+    /// `orders` was promoted at `at_ms`, and has the phase `own` here. The failover was confirmed at 10.
+    fn is_held(name: &str, at_ms: i64, own: Phase) -> bool {
+        let pairs = [
+            ("source.bootstrap.servers", "a:1"),
+            ("destination.bootstrap.servers", "b:1"),
+        ];
+        let properties = Properties(
+            pairs
+                .into_iter()
+                .map(|(key, value)| (key.into(), value.into()))
+                .collect(),
+        );
+        let settings = Settings::new("file", &properties).unwrap().reversed();
+        let entry = |reversals, phase| TopicEntry {
+            mirror: "file".into(),
+            source_id: None,
+            id: Some("orders".into()),
+            max_message_bytes: String::new(),
+            reversals,
+            phase,
+            loss: None,
+            had_caught_up: false,
+        };
+        let mirror = MirrorEntry {
+            owner: 1,
+            source_cluster_id: String::new(),
+            is_reversed: true,
+            safe_ms: None,
+            confirmed_ms: Some(10),
+        };
+        let (mut state, mut upstream) = (State::default(), State::default());
+        state.mirrors.insert("file".into(), mirror);
+        state.topics.insert("orders".into(), entry(1, own));
+        upstream
+            .topics
+            .insert("orders".into(), entry(0, Phase::Promoted { at_ms }));
+        may_be_of_drill(&settings, (name, &Some(name.to_owned())), &state, &upstream)
+    }
+
+    #[test]
+    fn only_the_topics_of_a_confirmed_failover_that_still_lasts_are_copied_back() {
+        for name in ["orders", "new"] {
+            assert!(!is_held(name, 10, Phase::Returning));
+            assert!(is_held(name, 11, Phase::Returning));
+        }
+        assert!(is_held("new", 10, Phase::Promoted { at_ms: 20 }));
+    }
+}
