@@ -206,7 +206,7 @@ class OnlyOwed(Promotion):
         self.expect_stored("denied", owed=[2, ""], is_ahead=None)
 
     def go_on(self) -> None:
-        self.force("orders")
+        self.force("orders", code=1)
         self.allow("denied")
         self.expect_offsets(denied=NO_OFFSET)
         self.force("orders")

@@ -176,6 +176,11 @@ pub enum Outcome {
     )]
     GroupsUnchecked { groups: String },
     #[error(
+        "Do not start these groups yet, because they may lack committed offsets and skip records: {groups}. Remove \
+         the cause or add them to groups.exclude, and run this command again."
+    )]
+    GroupsUnplaced { groups: String },
+    #[error(
         "The copy of {topics} is missing or had not caught up, so it may lack the output of any group. The groups \
          therefore begin at the log's start, and process records again. To give them their last committed offsets \
          instead, name it in topics.exclude, and run this command again before they start."

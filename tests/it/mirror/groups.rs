@@ -186,8 +186,12 @@ fn wide_odd_and_hidden_groups_hold_up_no_other() {
     mirror.kill();
     mirror.expect(
         "promote --topics orders --force",
-        0,
-        &["group denied", "wordy has its offsets, but not their metadata"],
+        1,
+        &[
+            "group denied",
+            "wordy has its offsets, but not their metadata",
+            "and skip records: denied.",
+        ],
     );
     assert_eq!(offsets(&new, "wide"), [0; 8]);
     change(&new, "remove", "group", "admin@denied");
@@ -252,6 +256,31 @@ fn forced_promotion_fails_while_it_cannot_set_a_group_back() {
         &["orders is promoted", "could not be set back: billing"],
     );
     change(&new, "remove", "group", "admin@billing");
+    mirror.expect(promote, 0, &[]);
+    assert_eq!(offsets(&new, "billing"), [2]);
+}
+
+#[test]
+fn forced_promotion_fails_while_it_leaves_a_group_without_offsets() {
+    let (old, new) = (Node::start(&[]), Node::start(&OPEN_UNLESS_DENIED));
+    create_topics(&old, "orders");
+    produce(&old, "orders", "a b c").unwrap();
+    commit(&old, "billing", 2);
+    commit(&old, "witness", 2);
+    // The mirror can read this group's offsets, but cannot commit any.
+    let denial = "--group billing --deny-principal User:ANONYMOUS --operation Read";
+    change(&new, "add", "group", "ANONYMOUS@billing");
+    run(&new, &format!("acls --add {denial}"));
+    let mut mirror = MirrorFile::new(&old, &new, "acls=none");
+    mirror.start("run");
+    await_offset(&new, "witness", 2);
+    mirror.kill();
+    let promote = "promote --topics orders --force";
+    // The second run finds the topic open, and takes another way.
+    for _ in 0..2 {
+        mirror.expect(promote, 1, &["orders is promoted", "and skip records: billing."]);
+    }
+    run(&new, &format!("acls --remove --force {denial}"));
     mirror.expect(promote, 0, &[]);
     assert_eq!(offsets(&new, "billing"), [2]);
 }
@@ -326,13 +355,16 @@ fn way_back_copies_a_topic_that_has_got_an_empty_partition_since_the_failover() 
 #[test]
 fn second_promotion_replaces_an_offset_from_before_the_failover() {
     // The old offset is 2, so only the first of these sets the group back.
-    for (offset, code) in [(1, 1), (3, 0)] {
+    for (offset, risk) in [
+        (1, "could not be set back: billing."),
+        (3, "and skip records: billing."),
+    ] {
         let (old, _new, mirror) = with_group_denied_on_the_way_back(offset);
         let promote = "promote --reverse --topics .* --force";
         mirror.expect(
             promote,
-            code,
-            &[&format!("should begin at the offsets {offset} in orders-0")],
+            1,
+            &[&format!("should begin at the offsets {offset} in orders-0"), risk],
         );
         change(&old, "remove", "group", "admin@billing");
         mirror.expect(promote, 0, &[]);
@@ -415,7 +447,7 @@ fn expect_started_group_to_be_left_alone(was_denied: bool) {
         change(&new, verb, "group", "admin@billing")
     });
     was_denied.then(|| acl("add"));
-    mirror.expect(promote, 0, &[]);
+    mirror.expect(promote, was_denied.into(), &[]);
     was_denied.then(|| acl("remove"));
     commit(&new, "billing", 3);
     run(&new, "topics --delete --topic views");

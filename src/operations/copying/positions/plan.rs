@@ -71,8 +71,11 @@ pub enum Unreached {
 /// What it means that a group has not got its targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Risk {
-    /// It has earlier offsets, and processes records again, or none, which `kavka status` shows.
+    /// It has earlier offsets, and processes records again.
     Behind,
+    /// It may have no offset within the log, and by default would then begin at the log's end. An offset
+    /// that kavka has stored proves nothing, because it is stored before it is committed.
+    Unplaced,
     /// It must be set back unless it has started, and nobody knows whether it has.
     Unchecked,
     /// It would start as if all were well, and skip records whose output is missing.
@@ -163,7 +166,7 @@ impl Facts {
             Found::Nothing | Found::Copied(..) | Found::Own(_) => Step::Commit,
             Found::Unknown { at_most, .. } if *at_most > Some(allowed) => Step::Fail(Risk::Ahead),
             Found::Unknown { at_most, .. } if *at_most > Some(target) => Step::Fail(Risk::Unchecked),
-            Found::Unknown { .. } => Step::Fail(Risk::Behind),
+            Found::Unknown { .. } => Step::Fail(Risk::Unplaced),
         }
     }
 }
@@ -219,8 +222,11 @@ impl Plan {
                 let (risk, cause) = match (step, &facts.found) {
                     (Step::Fail(risk), Found::Unknown { cause, .. }) => (*risk, cause.clone()),
                     (Step::Commit, _) => {
-                        let is_ahead = facts.offset() > Some(facts.target());
-                        let risk = if is_ahead { Risk::Ahead } else { Risk::Behind };
+                        let risk = match facts.offset() {
+                            Some(offset) if offset > facts.target() => Risk::Ahead,
+                            Some(offset) if offset >= facts.log.start => Risk::Behind,
+                            _ => Risk::Unplaced,
+                        };
                         (risk, Unreached::Failed(failures.get(group)?.clone()))
                     }
                     _ => return None,

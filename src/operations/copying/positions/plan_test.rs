@@ -112,14 +112,17 @@ fn group_that_cannot_be_set_is_ahead_only_beyond_its_target() {
     let sealed = |found| facts(50, Progress::Sealed, found);
     assert_eq!(risk(sealed(copied(50))), None);
     for (facts, expected) in [
-        (sealed(Found::Nothing), Risk::Behind),
+        (sealed(copied(5)), Risk::Behind),
+        // The log starts at 5.
+        (sealed(copied(4)), Risk::Unplaced),
+        (sealed(Found::Nothing), Risk::Unplaced),
         (sealed(copied(60)), Risk::Ahead),
-        (sealed(unknown(None)), Risk::Behind),
-        (sealed(unknown(Some(50))), Risk::Behind),
+        (sealed(unknown(None)), Risk::Unplaced),
+        (sealed(unknown(Some(50))), Risk::Unplaced),
         (sealed(unknown(Some(60))), Risk::Ahead),
         (facts(100, Progress::Sealed, unknown(Some(110))), Risk::Ahead),
         // The log start is as far back as a group can go.
-        (lacking(sealed(unknown(Some(5)))), Risk::Behind),
+        (lacking(sealed(unknown(Some(5)))), Risk::Unplaced),
         (lacking(sealed(unknown(Some(30)))), Risk::Ahead),
         (
             lacking(facts(50, Progress::Due(0), unknown(Some(50)))),

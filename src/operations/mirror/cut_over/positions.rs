@@ -43,8 +43,9 @@ impl Basis<'_> {
     }
 }
 
-/// Fails if a group is ahead of its target, or may be. No flag accepts that.
-pub(super) fn check_no_group_is_ahead(judgement: &Judgement) -> CopyResult {
+/// Fails if a group may skip records. No flag accepts one that may be ahead of its target. One that may lack
+/// offsets is a loss like any other to a planned promotion, which fails for it without `--accept-loss`.
+pub(super) fn check_no_group_skips(judgement: &Judgement, is_forced: bool) -> CopyResult {
     let with = |risk| {
         let ids = judgement.outcomes().filter_map(|it| match it {
             Outcome::OffsetsNotSet(unset) if unset.risk == risk => Some(unset.group.id.clone()),
@@ -53,6 +54,9 @@ pub(super) fn check_no_group_is_ahead(judgement: &Judgement) -> CopyResult {
         Some(some_of(BTreeSet::from_iter(ids))).filter(|it| !it.is_empty())
     };
     let refusals = [
+        with(Risk::Unplaced)
+            .filter(|_| is_forced)
+            .map(|groups| Outcome::GroupsUnplaced { groups }),
         with(Risk::Unchecked).map(|groups| Outcome::GroupsUnchecked { groups }),
         with(Risk::Ahead).map(|groups| Outcome::GroupsAhead { groups }),
     ];

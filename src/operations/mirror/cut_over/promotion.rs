@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use tokio::time::sleep;
 
-use super::positions::{Basis, check_no_group_is_ahead};
+use super::positions::{Basis, check_no_group_skips};
 use crate::Mirror;
 use crate::positions::Outputs;
 use kavka_cluster_client::Metadata;
@@ -123,8 +123,9 @@ impl Mirror {
             }
             chosen.retain(|name, _| !failures.contains_key(name));
             let outcome = self.tell_of_outcome(&chosen, &failures).await;
-            // No error may hide another, or a group that is ahead would be started.
-            both(both(outcome, later), check_no_group_is_ahead(&judgement))
+            // No error may hide another, or a group that skips records would be started.
+            let groups = check_no_group_skips(&judgement, promotion.is_forced);
+            both(both(outcome, later), groups)
         })
     }
 
