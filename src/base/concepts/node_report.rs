@@ -396,6 +396,22 @@ impl From<&Partition> for TopicPartition {
 }
 
 impl NodeReport {
+    /// Why these brokers may not have listed all transactions of the cluster.
+    pub fn gap_in_transactions(reports: &[&Self]) -> Option<String> {
+        if reports.iter().any(|report| !report.may_describe_transactions) {
+            return Some("this user may not describe all transactional ids".to_owned());
+        }
+        let loaded: BTreeSet<_> = reports
+            .iter()
+            .flat_map(|report| &report.loaded_transaction_partitions)
+            .collect();
+        let is_any_missing = reports
+            .iter()
+            .any(|report| report.transaction_partitions > loaded.len());
+        is_any_missing
+            .then(|| "a transaction coordinator is down, or runs on a broker that gives no report".to_owned())
+    }
+
     /// The tagged fields of a request that asks for a report.
     pub fn question() -> TaggedFields {
         let mut fields = TaggedFields::new();

@@ -4,7 +4,7 @@
 //! end. So a transaction counts as hanging only if all coordinators have denied it twice, and its leader
 //! still had it open after each time.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -129,7 +129,7 @@ async fn look_for_owners(
     let report_failure = answers.iter().find_map(|answer| answer.as_ref().err());
     let doubt = match list_failure.or(report_failure) {
         Some(error) => Some(format!("a broker has not answered: {error}")),
-        None => gap_in_lists(&reports),
+        None => NodeReport::gap_in_transactions(&reports),
     };
     if let Some(reason) = doubt {
         for transaction in open.iter_mut().filter(|transaction| transaction.has_no_owner()) {
@@ -181,20 +181,4 @@ fn remove_ended(reports: &[&NodeReport], open: &mut Vec<OpenTransaction>) {
         !transaction.has_no_owner()
             || first_offsets.get(&transaction.partition) == Some(&transaction.first_offset)
     });
-}
-
-/// Why these brokers may not have listed all transactions of the cluster.
-fn gap_in_lists(reports: &[&NodeReport]) -> Option<String> {
-    if reports.iter().any(|report| !report.may_describe_transactions) {
-        return Some("this user may not describe all transactional ids".to_owned());
-    }
-    let loaded: HashSet<_> = reports
-        .iter()
-        .flat_map(|report| &report.loaded_transaction_partitions)
-        .collect();
-    let is_any_missing = reports
-        .iter()
-        .any(|report| report.transaction_partitions > loaded.len());
-    is_any_missing
-        .then(|| "a transaction coordinator is down, or runs on a broker that gives no report".to_owned())
 }

@@ -137,6 +137,30 @@ fn transaction_that_has_lost_its_commit_marker_is_committed() {
 }
 
 #[test]
+fn abort_refuses_if_acls_hide_the_proof_of_a_commit() {
+    let (mut node, mut client) = node_with_reader();
+    Operator::at(&node).run("transactions", "forceTerminateTransaction --transactionalId pay");
+    lose_marker(&mut node, new_producer(&mut client), true);
+    let operator = Operator::at(&node);
+    operator.sees("hanging_transaction", "may have been lost with the marker");
+    let deny = "--add --deny-principal User:ANONYMOUS --operation Describe --transactional-id pay";
+    operator.run("acls", deny);
+    wait_until("the ACL applies", || {
+        !operator.run("transactions", "list").contains("pay")
+    });
+    let cause = "may not describe all transactional ids";
+    for verb in ["abort", "commit"] {
+        assert!(refusal_of(&operator, verb).contains(cause), "{verb}");
+    }
+    let find = format!(
+        "kavka transactions {} find-hanging --topic topic",
+        operator.connection
+    );
+    let (code, _, stderr) = operator.shell(&find);
+    assert!(code == 1 && stderr.contains(cause), "{stderr}");
+}
+
+#[test]
 fn abort_says_so_if_it_cannot_read_the_proof_of_a_commit() {
     let (mut node, producer) = node_with_producer();
     lose_marker(&mut node, producer, true);

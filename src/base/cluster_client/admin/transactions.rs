@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 
 use crate::{
     ByPartition, Cluster, ClusterError, ClusterResult, CoordinatorKind, Metadata, Route, by_topic, check,
     text, topic_name,
 };
 use kavka_concepts::TopicPartition;
+use kavka_concepts::node_report::NodeReport;
 use kavka_io::switches::{Rule, is_off};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::describe_producers_request::TopicRequest;
@@ -157,6 +158,38 @@ impl Cluster {
             return Err(ClusterError::api(ErrorCode::UnsupportedVersion, message));
         }
         Ok(ids.zip(lists?).collect())
+    }
+
+    /// Fails if `list_transactions` may leave out an id, which brokers do without an error. The code is
+    /// TRANSACTIONAL_ID_AUTHORIZATION_FAILED if ACLs are the cause.
+    pub async fn check_transactions_are_listed(&self) -> ClusterResult<()> {
+        let nodes = self.nodes().await?.into_iter();
+        let brokers = Vec::from_iter(nodes.map(|node| self.only_at(node.address)));
+        let answers = join_all(brokers.iter().map(Self::node_report)).await;
+        let reports = Vec::from_iter(answers.iter().flatten().flatten());
+        let denied = ErrorCode::TransactionalIdAuthorizationFailed;
+        let mut is_denied = reports.iter().any(|report| !report.may_describe_transactions);
+        // Without a report, an id that no ACL names shows whether the user has a permission for all.
+        if reports.is_empty()
+            && let Some(broker) = brokers.first()
+        {
+            let described = broker
+                .describe_own_transactions(&["any-id.kavka-transactions"])
+                .await?;
+            is_denied = matches!(described.first(), Some(Err(error)) if error.code() == denied);
+        }
+        if is_denied {
+            return Err(ClusterError::api(
+                denied,
+                "This user may not describe all transactional ids.",
+            ));
+        }
+        match NodeReport::gap_in_transactions(&reports) {
+            Some(gap) => Err(ClusterError::Invalid(format!(
+                "Not all transactions are listed: {gap}."
+            ))),
+            None => Ok(()),
+        }
     }
 
     pub async fn describe_transaction(&self, id: &str) -> ClusterResult<DescribedTransaction> {

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::now_ms;
 use super::table::table;
-use super::transactions::{failed_to, producer_json};
+use super::transactions::{failed_to, producer_json, report_doubt};
 use kavka_cluster_client::admin::transactions::{ProducerState, TransactionFilter};
 use kavka_cluster_client::{Cluster, ClusterResult, overlapped};
 use kavka_collections::stable_sort::StableSort;
@@ -63,6 +63,11 @@ pub(super) async fn find(call: &Call, cluster: &Cluster) -> ToolResult {
         .await
         .map_err(failed_to("describe transactions"))?;
     open.retain(|(partition, producer)| !tracked.contains(&(producer.producer_id.0, partition.clone())));
+    if !open.is_empty()
+        && let Err(error) = cluster.check_transactions_are_listed().await
+    {
+        report_doubt(call, "Whether the open transactions hang cannot be told", &error)?;
+    }
     print(call, open, producer_ids);
     Ok(())
 }

@@ -14,6 +14,7 @@ use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, CoordinatorKind
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_config::java::java_order::{DEFAULT_CAPACITY, sort_by_hash};
+use kavka_protocol::ErrorCode;
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::{switch, value};
 use kavka_shell::java_style::{joined, partition_hash};
@@ -304,8 +305,17 @@ async fn abort(call: &Call, cluster: &Cluster) -> ToolResult {
     )))
 }
 
-/// Under its stock name the tool aborts as Kafka's does, so it only warns. So it does if the proof cannot be
-/// read, because a transaction must be abortable also while a broker is down.
+/// Tells of a `doubt` that remains because the coordinators' state could not be read. It fails if ACLs hide
+/// that state. Otherwise it only warns, because a transaction must be abortable also while a broker is down.
+pub(super) fn report_doubt(call: &Call, doubt: &str, error: &ClusterError) -> ToolResult {
+    if call.manner == Manner::Kavka && error.code() == ErrorCode::TransactionalIdAuthorizationFailed {
+        fail!("{doubt}: {error} Run the command as a user who may.");
+    }
+    call.out.warn(&format!("{doubt}: {error}"));
+    Ok(())
+}
+
+/// Under its stock name the tool aborts as Kafka's does, so it only warns.
 async fn guard_proven_commit(
     call: &Call,
     cluster: &Cluster,
@@ -315,9 +325,8 @@ async fn guard_proven_commit(
 ) -> ToolResult {
     let proof = proof_of_commit(cluster, partition, offset, marker.producer_id).await;
     if let Err(error) = &proof {
-        call.out.warn(&format!(
-            "The transaction may have been committed, but the proof of that cannot be read: {error}"
-        ));
+        let doubt = "The transaction may have been committed, but the proof of that cannot be read";
+        report_doubt(call, doubt, error)?;
     }
     let Ok(Some(record)) = proof else {
         return Ok(());
@@ -360,6 +369,7 @@ async fn proof_of_commit(
     };
     let lists = cluster.list_transactions(&filter).await?;
     let Some(listed) = lists.values().flatten().next() else {
+        cluster.check_transactions_are_listed().await?;
         return Ok(None);
     };
     let record = cluster.describe_transaction(&listed.transactional_id).await?;
