@@ -24,26 +24,29 @@ pub fn contents_of(topic: &str) -> Option<&'static str> {
 }
 
 /// What to tell a user who is about to delete this topic or its records, if the cluster itself needs them.
-pub fn deletion_warning(topic: &str) -> Option<String> {
+pub fn deletion_warning(topic: &str, registry_topics: &[String]) -> Option<String> {
     if topic == REMOTE_LOG_METADATA_TOPIC {
         return Some(format!(
             "{topic} says which segments are in tiered storage. So other topics, the tiered ones, may lose \
              the records that only tiered storage has."
         ));
     }
-    let effect = match topic {
+    let is_of_registry = registry_topics.iter().any(|name| name == topic);
+    let usual_name = if is_of_registry { "_schemas" } else { topic };
+    let effect = match usual_name {
         "_schemas" => "Records that use them can then not be decoded, and their ids may go to other schemas.",
         STATE_TOPIC => "The topics of a mirror then stay read-only, and cannot be promoted.",
         TRANSACTION_STATE_TOPIC => "Open transactions may then hang.",
         _ => "Groups may then skip records, or read them again.",
     };
-    let contents = contents_of(topic)?;
+    let contents = contents_of(usual_name)?;
     Some(format!(
         "{topic} holds {contents}, which are lost with its records. {effect}"
     ))
 }
 
-/// True if the topic holds state of the cluster, and not an application's records.
+/// True if the topic holds state of the cluster, and not an application's records. A registry's topic of
+/// another name is known only to `Cluster::registry_topics`.
 pub fn is_needed_by_cluster(topic: &str) -> bool {
     is_guarded(topic) || topic == REMOTE_LOG_METADATA_TOPIC
 }

@@ -70,6 +70,8 @@ pub struct NodeReport {
     pub broken_rules: BTreeMap<String, Vec<String>>,
     /// It is `None` unless the node is a broker that can check records against their schemas.
     pub schema_checks: Option<SchemaCheckReport>,
+    /// The topics that the files of brokers name for the schema registry, if the user may describe them.
+    pub registry_topics: Vec<String>,
     /// The marked topics, if the topic with the state of mirrors does not exist.
     pub marks_without_state: Vec<String>,
     /// Who keeps opening connections or producers, if the report is complete.

@@ -130,6 +130,9 @@ async fn export(call: &Call) -> ToolResult {
     state
         .topics
         .retain(|name, _| scope.owns(Section::Topics, name) && !is_internal(name) && !copies.contains(name));
+    state
+        .topics
+        .retain(|name, _| !found.registry_topics.contains(name));
     state.users.retain(|name, _| scope.owns(Section::Users, name));
     state
         .quotas

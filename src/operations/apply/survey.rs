@@ -37,6 +37,7 @@ pub(crate) struct Found {
     pub state: Description,
     /// The read-only topics of a mirror or a restore, which decides their configs.
     pub copies: BTreeSet<String>,
+    pub registry_topics: Vec<String>,
     /// The defaults whose values the cluster does not show.
     pub hidden_defaults: BTreeSet<String>,
     /// It has one entry for each broker that was asked.
@@ -79,6 +80,7 @@ pub(crate) async fn survey(cluster: &Cluster, wanted: &Description) -> ToolResul
     }
     if wanted.has(Section::Topics) || wanted.has(Section::Defaults) {
         found.read_topics(cluster, wanted).await?;
+        found.registry_topics = cluster.registry_topics().await?;
     }
     if wanted.has(Section::Quotas) {
         found
@@ -121,6 +123,11 @@ fn unreadable(what: &str, error: &ClusterError) -> ToolError {
 }
 
 impl Found {
+    /// Unlike the function of this name, it also knows a registry's topic that is not named `_schemas`.
+    pub fn is_internal(&self, topic: &str) -> bool {
+        is_internal(topic) || self.registry_topics.iter().any(|name| name == topic)
+    }
+
     /// True if the cluster shows that it takes a config which Kafka 4.4 would refuse.
     pub fn vouches_for(&self, scope: Scope, key: &str, value: &str) -> bool {
         let has_it = |values: &Values| values.get(key).is_some_and(|it| it == value);

@@ -79,6 +79,28 @@ fn legal_name_is_no_pattern_and_a_pattern_spares_the_clusters_topics() {
 }
 
 #[test]
+fn topic_of_the_registry_is_spared_under_any_name() {
+    let node = Node::start(&[("kavka.schema.registry.topic", "contracts")]);
+    create(&node, "contracts orders");
+    let file = node.properties_path().with_file_name("topics.yaml");
+    std::fs::write(&file, "owns: \"*\"\ntopics:\n  other: {partitions: 1}\n").unwrap();
+    for line in [
+        "export --only topics",
+        &format!("apply {} --prune", file.display()),
+        "clients --idle-topics",
+    ] {
+        let printed = expect(&node, line, 0);
+        assert!(
+            printed.contains("orders") && !printed.contains("contracts"),
+            "{line}: {printed}"
+        );
+    }
+    expect(&node, "topics --delete --topic .*", 0);
+    assert_eq!(topics(&node), "contracts:1");
+    assert!(expect(&node, "topics --delete --topic contracts", 0).contains("holds the schemas"));
+}
+
+#[test]
 fn node_adds_no_partitions_to_a_topic_that_needs_a_fixed_number() {
     let node = Node::start(&[]);
     create(&node, "_schemas _kavka_mirrors");

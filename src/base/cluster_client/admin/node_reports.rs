@@ -12,7 +12,7 @@ use kavka_concepts::rehearsal;
 use kavka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
 impl Cluster {
-    /// `self` must come from `only_at`, which sends all requests to one broker whatever their route. There is
+    /// Asks any broker, unless `self` comes from `only_at`, which sends all requests to one broker. There is
     /// no report from Apache Kafka, from an older kavka, or for a user who may not describe the cluster.
     pub async fn node_report(&self) -> ClusterResult<Option<NodeReport>> {
         let request = |_| {
@@ -25,6 +25,17 @@ impl Cluster {
             report_in(&response.unknown_tagged_fields)
         };
         self.call(Route::Any, request, read).await
+    }
+
+    /// The topics that brokers are set to take for the schema registry's, besides `_schemas`. Any broker
+    /// knows those of all. There are none if it gives no report.
+    pub async fn registry_topics(&self) -> ClusterResult<Vec<String>> {
+        match self.node_report().await {
+            Ok(report) => Ok(report.map(|it| it.registry_topics).unwrap_or_default()),
+            Err(error) if error.code().is_retriable() => Err(error),
+            // Not every kind of broker takes the request.
+            Err(_) => Ok(Vec::new()),
+        }
     }
 
     /// Returns what would keep a node from starting again, or `None` if it does not tell. A broker must be

@@ -21,7 +21,7 @@ pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 pub const RETENTION_MS: &str = "log.retention.ms";
 pub(crate) const RETENTION_BYTES: &str = "log.retention.bytes";
 pub const CLEANUP_POLICY: &str = "log.cleanup.policy";
-pub const REGISTRY_TOPIC: &str = "kavka.schema.registry.topic";
+const REGISTRY_TOPIC: &str = "kavka.schema.registry.topic";
 /// A summary leaves out the retention of a file that sets none.
 pub const DEFAULT_RETENTION_MS: i64 = 7 * 24 * 3_600_000;
 
@@ -95,6 +95,13 @@ pub fn summaries(image: &MetadataImage) -> impl Iterator<Item = (i32, &str)> {
     let from_first = all(image).range(SUMMARY_PREFIX.to_owned()..);
     from_first
         .map_while(|(key, summary)| Some((key.strip_prefix(SUMMARY_PREFIX)?.parse().ok()?, summary.as_str())))
+}
+
+/// The topics that this node's file or any broker's names for the schema registry.
+pub fn registry_topics(file: &KafkaConfig, image: &MetadataImage) -> Vec<String> {
+    let own = file.original(REGISTRY_TOPIC).map(|name| name.trim().to_owned());
+    let of_brokers = summaries(image).filter_map(|(_, summary)| value_in::<String>(summary, REGISTRY_TOPIC));
+    of_brokers.chain(own).collect()
 }
 
 pub fn value_in<T: FromStr>(summary: &str, key: &str) -> Option<T> {

@@ -2,7 +2,7 @@
 
 use super::losses::harmful_keys;
 use super::{Change, Edits, Planner, Stage, edits};
-use crate::description::{EVERYTHING, Section, Topic, is_internal};
+use crate::description::{EVERYTHING, Section, Topic};
 use kavka_config::topic_guards::covers;
 use kavka_config::topic_guards::protected_topics::PROTECTED_TOPICS;
 use kavka_config::value::split_list;
@@ -163,7 +163,7 @@ impl Planner<'_> {
         let is_of_join = topic.ends_with("-topic") && JOIN_PARTS.iter().any(|part| lowercase.contains(part));
         let lists = [self.wanted, &self.found.state].map(|it| it.defaults.get(PROTECTED_TOPICS));
         let mut protected = lists.into_iter().flatten().flat_map(|list| split_list(list));
-        if topic.starts_with('_') {
+        if topic.starts_with('_') || self.found.is_internal(topic) {
             Some("is internal")
         } else if is_of_join || OWN_ENDINGS.iter().any(|ending| topic.ends_with(ending)) {
             Some("is one of Streams or Connect")
@@ -178,7 +178,7 @@ impl Planner<'_> {
 
     fn prune_topic(&mut self, name: &str) {
         match self.reason_to_spare(name) {
-            Some(_) if is_internal(name) => {}
+            Some(_) if self.found.is_internal(name) => {}
             Some(reason) => {
                 _ = self
                     .plan

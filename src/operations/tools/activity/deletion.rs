@@ -12,10 +12,10 @@ use kavka_shell::units::counted;
 const TIMEOUT: Duration = Duration::from_secs(2);
 const USERS_SHOWN_MAX: usize = 5;
 
-pub(crate) fn warn_of_internal_topics(call: &Call, topics: &[&str]) {
+pub(crate) fn warn_of_internal_topics(call: &Call, topics: &[&str], registry_topics: &[String]) {
     for warning in topics
         .iter()
-        .filter_map(|it| internal_retention::deletion_warning(it))
+        .filter_map(|it| internal_retention::deletion_warning(it, registry_topics))
     {
         call.out.warn(&warning);
     }

@@ -48,7 +48,8 @@ async fn run(call: &Call) -> ToolResult {
     let cluster = call.cluster()?;
     let mut topics = Vec::from_iter(offsets.keys().map(|it| &*it.topic));
     topics.dedup();
-    deletion::warn_of_internal_topics(call, &topics);
+    // The brokers need not be asked for the registry's topic: it is compacted, so they refuse to shorten it.
+    deletion::warn_of_internal_topics(call, &topics, &[]);
     // If the whole request fails, as after a failed login, Kafka's tool prints that error for each partition.
     let results = match cluster.delete_records(&offsets).await {
         Ok(results) => results,

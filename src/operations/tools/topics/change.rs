@@ -56,8 +56,9 @@ pub(super) async fn alter(call: &Call, cluster: &Cluster) -> ToolResult {
     let count = call.flags.number("partitions")?.unwrap_or_default();
     let assignment = assignment(call)?;
     let metadata = cluster.metadata(None).await?;
+    let registry_topics = cluster.registry_topics().await?;
     let mut topics = BTreeMap::new();
-    for name in topics_to_change(call, &metadata)? {
+    for name in topics_to_change(call, &metadata, &registry_topics)? {
         // The flag lists all partitions, but the request only the new ones.
         let added = assignment.iter().skip(metadata.topic(name)?.partitions.len());
         let assignment = (!assignment.is_empty()).then(|| added.cloned().collect());
@@ -71,24 +72,30 @@ pub(super) async fn alter(call: &Call, cluster: &Cluster) -> ToolResult {
 
 pub(super) async fn delete(call: &Call, cluster: &Cluster) -> ToolResult {
     let metadata = cluster.metadata(None).await?;
-    let names = topics_to_change(call, &metadata)?;
+    let registry_topics = cluster.registry_topics().await?;
+    let names = topics_to_change(call, &metadata, &registry_topics)?;
     if names.is_empty() {
         return Ok(());
     }
-    deletion::warn_of_internal_topics(call, &names);
+    deletion::warn_of_internal_topics(call, &names, &registry_topics);
     deletion::warn_of_users(call, cluster, &names).await;
     finish(cluster, cluster.delete_topics(&names).await?).await
 }
 
 /// Of the topics that `--describe` would show, those that `--topic` means. A legal name stands only for
 /// itself, and a pattern leaves out the topics that the cluster needs. Kafka's tool changes them all.
-fn topics_to_change<'a>(call: &Call, metadata: &'a Metadata) -> ToolResult<Vec<&'a str>> {
+fn topics_to_change<'a>(
+    call: &Call,
+    metadata: &'a Metadata,
+    registry_topics: &[String],
+) -> ToolResult<Vec<&'a str>> {
     let (names, pattern) = arguments::names_and_pattern(call.flags.required("topic")?);
     let (mut topics, pattern) = (existing(call, metadata)?, topic_pattern(&pattern)?);
     let is_named = |topic: &str| names.iter().any(|name| name == topic);
     topics.retain(|topic| is_named(topic) || pattern.is_match(topic.as_bytes()));
     require_match(call, &topics)?;
-    let needed = topics.extract_if(.., |topic| is_needed_by_cluster(topic) && !is_named(topic));
+    let is_needed = |topic: &str| is_needed_by_cluster(topic) || registry_topics.iter().any(|it| it == topic);
+    let needed = topics.extract_if(.., |topic| is_needed(topic) && !is_named(topic));
     let needed = joined(needed, ", ");
     if !needed.is_empty() {
         call.out.note(&format!(

@@ -12,7 +12,7 @@ use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::KafkaConfig;
 use kavka_config::topic_guards::topic_rules::{MAX_RETENTION, Measure, TopicRules};
 use kavka_metadata::MetadataImage;
-use kavka_metadata::notes::{self, CLEANUP_POLICY, DEFAULT_RETENTION_MS, REGISTRY_TOPIC, RETENTION_MS};
+use kavka_metadata::notes::{self, CLEANUP_POLICY, DEFAULT_RETENTION_MS, RETENTION_MS};
 use kavka_metadata::partition::PartitionRegistration;
 use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
 use kavka_protocol::{ApiError, ErrorCode};
@@ -133,12 +133,11 @@ impl<'a> RuleCheck<'a> {
 
     /// These are whole names and no prefix, so that no user can choose a name that is exempt.
     fn is_of_nodes(&self, topic: &str) -> bool {
-        let mut of_registries = notes::summaries(self.image)
-            .filter_map(|(_, summary)| notes::value_in::<String>(summary, REGISTRY_TOPIC));
         is_internal(topic)
             || [REMOTE_LOG_METADATA_TOPIC, MIRROR_STATE_TOPIC, "_schemas"].contains(&topic)
-            || self.file.original(REGISTRY_TOPIC).map(str::trim) == Some(topic)
-            || of_registries.any(|name| name == topic)
+            || notes::registry_topics(self.file, self.image)
+                .iter()
+                .any(|name| name == topic)
     }
 
     fn stored(&self, resource: &ConfigResource) -> &Configs {

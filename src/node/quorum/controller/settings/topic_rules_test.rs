@@ -90,7 +90,10 @@ fn new_topic_keeps_each_rule_unless_it_belongs_to_the_nodes() {
 #[test]
 fn files_of_the_brokers_tell_the_default_retention_and_the_topic_of_the_registry() {
     let mut fixture = fixture();
-    let file = [("log.retention.hours", "1000"), (REGISTRY_TOPIC, "contracts")];
+    let file = [
+        ("log.retention.hours", "1000"),
+        ("kavka.schema.registry.topic", "contracts"),
+    ];
     let summary = notes::summarize(&KafkaConfig::development_with(&file).unwrap());
     let note = notes::change_of_summary(fixture.state.image(), 5, Some(summary.as_bytes()));
     fixture.write(&[note.unwrap()]);

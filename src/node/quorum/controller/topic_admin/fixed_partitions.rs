@@ -4,19 +4,18 @@
 
 use crate::state::ControllerState;
 use kavka_concepts::copy_append::MIRROR_STATE_TOPIC;
+use kavka_metadata::notes;
 use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
 use kavka_protocol::{ApiError, ErrorCode};
 
 impl ControllerState {
     pub(super) fn check_topic_may_grow(&self, topic: &str) -> Result<(), ApiError> {
-        let of_registry = self
-            .effective_config()
-            .get::<String>("kavka.schema.registry.topic");
+        let of_registries = notes::registry_topics(self.effective_config(), self.image());
         let harm = if is_internal(topic) {
             "coordinators would no longer find the state that they have stored"
         } else if topic == REMOTE_LOG_METADATA_TOPIC {
             "brokers would no longer find their remote segments"
-        } else if topic == "_schemas" || of_registry.is_ok_and(|name| name == topic) {
+        } else if topic == "_schemas" || of_registries.iter().any(|name| name == topic) {
             "the schema registry would no longer start"
         } else if topic == MIRROR_STATE_TOPIC {
             "mirrors would still use only the first"

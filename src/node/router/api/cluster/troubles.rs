@@ -23,7 +23,7 @@ use kavka_config::value::split_list;
 use kavka_controller::settings::protection::protected_topics;
 use kavka_controller::settings::topic_rules::RuleCheck;
 use kavka_log::label_of;
-use kavka_metadata::MetadataImage;
+use kavka_metadata::{MetadataImage, notes};
 use kavka_protocol::internal_topics::{TRANSACTION_STATE_TOPIC, is_internal};
 use kavka_security::acl::{AclOperation, ResourceType};
 use kavka_telemetry::complaints;
@@ -214,6 +214,10 @@ fn report(context: &RequestContext, list: TroubleList) -> NodeReport {
             )
         });
     }
+    report.registry_topics = notes::registry_topics(&context.broker.config, &context.broker.metadata.image());
+    report
+        .registry_topics
+        .retain(|topic| context.is_authorized_quietly(AclOperation::Describe, ResourceType::Topic, topic));
     report.may_describe_transactions =
         context.is_authorized_on_all(AclOperation::Describe, ResourceType::TransactionalId);
     report

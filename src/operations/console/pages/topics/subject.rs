@@ -128,10 +128,12 @@ impl<'a> NamedTopic<'a> {
     pub(super) async fn further_losses(&self, visit: &Visit) -> Html {
         let switch = self.config(visit, "remote.storage.enable").await;
         let is_tiered = switch.map(|switch| switch == "true");
+        let registry_topics = visit.cluster.registry_topics().await.unwrap_or_default();
+        let warning = internal_retention::deletion_warning(self.name, &registry_topics);
         html! {
             @if is_tiered == Some(true) { " The records are deleted from tiered storage too." }
             @if is_tiered.is_none() { " If the topic is tiered, the records are deleted from tiered storage too." }
-            @if let Some(warning) = internal_retention::deletion_warning(self.name) { " " strong { (warning) } }
+            @if let Some(warning) = warning { " " strong { (warning) } }
         }
     }
 
