@@ -9,6 +9,7 @@
 //! Until any node has described the cluster, `first_contact_timeout` applies. Later, the `delay_reporter` of
 //! the settings tells the user about requests that are slow.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI16, Ordering};
 use std::time::Duration;
@@ -19,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::coordinators::{coordinators_in, find_request};
-use super::delays::SilenceWatch;
+use super::delays::{SLOW, SilenceWatch};
 use super::nodes::Nodes;
 use super::{ClientSettings, ClusterError, ClusterResult, Metadata, Node, Retry, check, topic_name};
 use kavka_client::{Address, ClientError, Peer};
@@ -322,10 +323,27 @@ impl Cluster {
         let delay_reporter = None;
         let mut retry = Retry::new(self.settings.first_contact_timeout, delay_reporter);
         let mut on_slow_contact = self.settings.on_slow_contact;
+        // A slow contact is reported only once, and not if the wait is about to end anyway.
+        let mut report_if_slow = |retry: &Retry, failure: &ClusterError| {
+            let is_slow = retry.elapsed() >= SLOW_CONTACT && retry.time_left() >= SLOW_CONTACT;
+            if is_slow && let Some(report) = on_slow_contact.take() {
+                report(&failure.to_string());
+            }
+        };
         let mut has_tried_login = false;
         loop {
-            let attempt = tokio::time::timeout(retry.time_left().max(SLOW_CONTACT), self.discover()).await;
-            let failure = match attempt.unwrap_or_else(|_| Err(self.no_answer_from_bootstrap())) {
+            let patience = retry.time_left().max(SLOW_CONTACT);
+            let mut attempt = pin!(tokio::time::timeout(patience, self.discover()));
+            // At a node that hangs, the attempt fails only after `request.timeout.ms`, too late to tell.
+            let outcome = match tokio::time::timeout(SLOW, attempt.as_mut()).await {
+                Ok(outcome) => outcome,
+                Err(_) => {
+                    let silence = self.with_no_contact_advice(self.no_answer_from_bootstrap());
+                    report_if_slow(&retry, &silence);
+                    attempt.await
+                }
+            };
+            let failure = match outcome.unwrap_or_else(|_| Err(self.no_answer_from_bootstrap())) {
                 Ok(_) => return Ok(()),
                 // A refused login is tried once more.
                 Err(ClusterError::Login(..)) if !has_tried_login => {
@@ -345,11 +363,7 @@ impl Cluster {
                 return Err(ClusterError::Invalid(failure.to_string()));
             }
             let failure = self.with_no_contact_advice(failure);
-            // A slow contact is reported only once, and not if the wait is about to end anyway.
-            let is_slow = retry.elapsed() >= SLOW_CONTACT && retry.time_left() >= SLOW_CONTACT;
-            if is_slow && let Some(report) = on_slow_contact.take() {
-                report(&failure.to_string());
-            }
+            report_if_slow(&retry, &failure);
             retry.pause(&failure).await?;
         }
     }

@@ -1,5 +1,7 @@
 //! A tool that keeps retrying says why. The tools of a test wait side by side, since each takes five seconds.
 
+use std::net::TcpListener;
+
 use crate::support::cluster::{CONTROLLER_ID, Cluster};
 use crate::support::node::{Node, wait_until};
 use crate::support::tool::{self, RunningTool};
@@ -39,6 +41,23 @@ fn tools_name_a_lost_quorum_and_a_leader_that_is_down() {
     );
     for (tool, cause) in &tools {
         tool.wait_for_stderr(cause);
+    }
+}
+
+#[test]
+fn tools_name_a_bootstrap_server_that_hangs() {
+    // The system accepts the connections, and nobody reads from them.
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap();
+    // The first attempt outlasts the test, so the line cannot come from its failure.
+    let patient = "--command-property request.timeout.ms=600000";
+    let lines = [
+        "kafka-topics.sh --list",
+        "kafka-console-consumer.sh --topic orders",
+        "topics --list --command-property default.api.timeout.ms=600000",
+    ];
+    for tool in lines.map(|line| RunningTool::start(address, &format!("{line} {patient}"), b"")) {
+        tool.wait_for_stderr(&format!("Still trying: no answer came from {address}"));
     }
 }
 
