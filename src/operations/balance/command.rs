@@ -93,9 +93,8 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Looks at the cluster, and spells the drained directories as their broker does.
-    async fn first_look(&mut self) -> ToolResult<Layout> {
-        let layout = survey::look_to_plan(self.cluster).await?;
+    /// Spells the drained directories as their broker does.
+    fn spell_paths(&mut self, layout: &Layout) -> ToolResult {
         let drain = &mut self.wishes.drain;
         // A drain of directories has exactly one broker.
         if !drain.paths.is_empty()
@@ -114,11 +113,12 @@ impl<'a> Run<'a> {
             };
             drain.paths = drain.paths.iter().map(spelt).collect::<ToolResult<_>>()?;
         }
-        Ok(layout)
+        Ok(())
     }
 
     async fn first_plan(&mut self) -> ToolResult<(Layout, Plan)> {
-        let layout = self.first_look().await?;
+        let layout = survey::look_to_plan(self.cluster).await?;
+        self.spell_paths(&layout)?;
         // `kavka retire` has checked the id, and its node may just have lost its last replica.
         if self.call.flags.declares("broker") {
             survey::refuse_unknown_brokers(self.cluster, &layout, &self.wishes.drain).await?;
@@ -188,7 +188,8 @@ impl<'a> Run<'a> {
     }
 
     async fn cancel(&mut self, executor: &mut Executor<'_, RealSite<'_>>) -> ToolResult {
-        let layout = self.first_look().await?;
+        let layout = survey::look(self.cluster).await?;
+        self.spell_paths(&layout)?;
         // The cordons are lifted first, because a copy to another disk is reverted by asking for the old
         // disk, and a broker refuses a cordoned one.
         let drain = &self.wishes.drain;

@@ -23,6 +23,7 @@ pub struct Layout {
     pub(super) in_maintenance: Vec<i32>,
     pub(super) topic_ids: BTreeMap<Arc<str>, u128>,
     /// For each topic, how long each live broker would keep its records. It is empty if all brokers agree.
+    /// A topic whose retention is unknown has an entry without brokers.
     pub(super) retentions: BTreeMap<Arc<str>, BTreeMap<i32, Retention>>,
 }
 
@@ -146,7 +147,7 @@ impl Layout {
         partition.leader.is_some() && partition.adding.iter().all(|id| self.is_live(*id))
     }
 
-    /// True if the broker would delete records of the partition that one of its replicas keeps.
+    /// True if the broker would delete records that a replica of the partition keeps, or if that is unknown.
     pub(super) fn would_keep_less(&self, broker: i32, partition: &PartitionLayout) -> bool {
         let Some(retentions) = self.retentions.get(&partition.name.topic) else {
             return false;

@@ -5,10 +5,12 @@ use std::fs::{self, File};
 use std::process::Command;
 use std::time::Duration;
 
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
 use kavka_protocol::ErrorCode;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
+use crate::diagnosis::Operator;
 use crate::log_store::cordons::{described, move_to};
 use crate::mirror::status::Running;
 use crate::setup::configs::{BROKER, SET, alter, altered};
@@ -80,6 +82,40 @@ fn balance_evens_the_open_disks_of_a_broker() {
         assert_eq!(topic::read_all(node.address(), "t", partition).len(), 1);
     }
     assert!(tool(&node, "balance --min-difference 0").contains("No replica has to move."));
+}
+
+#[test]
+fn user_who_cannot_compare_the_retention_gets_no_plan_but_can_cancel() {
+    let settings = [
+        ("authorizer.class.name", STANDARD_AUTHORIZER),
+        ("allow.everyone.if.no.acl.found", "true"),
+    ];
+    let mut cluster = Cluster::with_own_controller(2, &settings);
+    cluster.create_topic("orders", &[&[1], &[1]], &[]);
+    let (operator, address) = (Operator::at(cluster.node(1)), cluster.node(1).address());
+    for acl in [
+        "--allow-principal User:ANONYMOUS --operation All",
+        "--deny-principal User:ANONYMOUS --operation DescribeConfigs",
+    ] {
+        operator.run("acls", &format!("--add --cluster {acl}"));
+    }
+    let run = |line: &str| operator.shell(&format!("kavka {line} --bootstrap-server {address}"));
+    wait_until("both brokers hide their configs", || {
+        (1..=2).all(|id| run(&format!("configs --describe --broker {id}")).0 != 0)
+    });
+    for line in [
+        "balance",
+        "balance --execute",
+        "drain --broker 1",
+        "retire --node 1",
+    ] {
+        let (code, stdout, stderr) = run(line);
+        assert!(
+            code == 1 && stderr.contains("DescribeConfigs on the cluster"),
+            "{line}: {stdout}{stderr}"
+        );
+    }
+    operator.run("balance", "--cancel");
 }
 
 #[test]

@@ -101,6 +101,7 @@ fn drain(state: &State<'_>) -> Vec<String> {
                     let is_closed = !state.brokers[broker].is_open;
                     is_closed && (it.is_drained || state.layout.brokers[broker].is_live)
                 };
+                let retentions = state.layout.retentions.get(&name.topic);
                 if free().next().is_none() {
                     format!("{name} is on each broker that takes replicas.")
                 } else if free().count() < state.slots[index].iter().filter(has_to_go).count() {
@@ -108,6 +109,8 @@ fn drain(state: &State<'_>) -> Vec<String> {
                         "Too few brokers can take the replicas of {name} that must leave together. The \
                          controller accepts no move that keeps one on a cordoned broker."
                     )
+                } else if retentions.is_some_and(|known| known.is_empty()) {
+                    format!("The retention of {name} is unknown. A move needs DescribeConfigs on its topic.")
                 } else if free().all(|to| state.would_keep_less(index, *to)) {
                     format!(
                         "The other brokers would keep the records of {name} for less time. Give the topic a \
@@ -253,7 +256,7 @@ fn cause(obstacle: Obstacle) -> String {
         Obstacle::Cordoned => "a partition with a replica on a cordoned broker is left alone",
         Obstacle::NotDrained => "a drain moves only what it drains",
         Obstacle::OutOfBounds => "self-healing leaves it alone",
-        Obstacle::ShorterRetention => "the other broker would keep the records for less time",
+        Obstacle::ShorterRetention => "the other broker may keep the records for less time",
         Obstacle::Present => "the other broker has the partition already",
         Obstacle::Racks => "a move would leave a partition in fewer racks",
         Obstacle::NoRoom => return format!("a move would fill a disk beyond {FILL_PERCENT} %"),

@@ -8,7 +8,7 @@ use maud::{Html, html};
 
 use super::{brokers, page, partition_link, reports};
 use crate::link::Link;
-use crate::pages::refusal::{self, Need};
+use crate::pages::refusal::{self, ExplainDenial, Need};
 use crate::reply::{ConsoleResult, Problem, Reply};
 use crate::view::table::{TableColumn, sort_keys};
 use crate::view::{Tone, text, widgets};
@@ -18,7 +18,7 @@ use kavka_balance::planner::{self, Change, Goal, Load, Move, Place, Plan, Wishes
 use kavka_balance::{MIN_DIFFERENCE_BYTES, report, survey};
 use kavka_collections::stable_sort::StableSort;
 use kavka_health::healing::Healing;
-use kavka_security::acl::AclOperation::Describe;
+use kavka_security::acl::AclOperation::{Describe, DescribeConfigs};
 use kavka_shell::ToolError;
 
 const PLANNING_TIME_MAX: Duration = Duration::from_secs(5);
@@ -33,10 +33,13 @@ async fn plan(visit: &Visit) -> ConsoleResult<(Layout, Plan)> {
     if count_replicas(visit).await? > REPLICAS_MAX {
         return Err(too_large());
     }
+    // A plan needs two permissions on the cluster, whose refusals look alike, so one is tried first.
+    let reassignments = visit.cluster.list_reassignments().await;
+    reassignments.explain_denial(&[Need::Cluster(Describe)])?;
     let layout = survey::look_to_plan(&visit.cluster)
         .await
         .map_err(|error| match error {
-            ToolError::Cluster(error) => refusal::problem(&error, &[Need::Cluster(Describe)]),
+            ToolError::Cluster(error) => refusal::problem(&error, &[Need::Cluster(DescribeConfigs)]),
             error => error.into(),
         })?;
     let deadline = Instant::now() + PLANNING_TIME_MAX;
