@@ -1,6 +1,6 @@
 //! The rules of the image bitnami/kafka.
 //!
-//! A mounted file is the whole configuration. Without one, KAFKA_CFG_X_Y sets the key `x.y`, on top of
+//! A mounted file has all of Kafka's keys. Without one, KAFKA_CFG_X_Y sets the key `x.y`, on top of
 //! Kafka's stock file and of what the variables for logins and certificates yield.
 
 use std::path::{Path, PathBuf};
@@ -87,8 +87,10 @@ fn read_properties(
         read_variables(container, node)?;
         return Ok(true);
     };
-    node.properties = container.files.properties(file)?;
-    // A mounted file is the user's whole configuration, even if it bears the mark of `--write-config`.
+    let key_of_either_spelling =
+        |name: &str| key_of_variable(name).or_else(|| official::key_of_variable(name));
+    container.read_file(file, key_of_either_spelling, node)?;
+    // A mounted file is the user's own, even if it bears the mark of `--write-config`.
     let has_mounted_file = container.files.exists(&mounted);
     Ok(!has_mounted_file && container.files.text(file)?.starts_with(WRITTEN_MARK))
 }

@@ -199,7 +199,7 @@ fn missing_passwords_stop_the_start() {
 }
 
 #[test]
-fn mounted_file_is_the_whole_configuration_and_makes_no_users() {
+fn mounted_file_has_all_of_kafkas_keys_and_makes_no_users() {
     let text = "listeners=SASL_PLAINTEXT://:9092\nsasl.enabled.mechanisms=SCRAM-SHA-256";
     for folder in [MOUNTED_DIR, CONFIG_DIR] {
         let path = format!("{folder}/server.properties");
@@ -208,6 +208,24 @@ fn mounted_file_is_the_whole_configuration_and_makes_no_users() {
         assert!(mounted.scram_users.is_empty());
         let written = node("PLAINTEXT", &[], &[(&path, &format!("{WRITTEN_MARK}\n{text}"))]).unwrap();
         assert_eq!(written.scram_users.len(), usize::from(folder == CONFIG_DIR));
+    }
+}
+
+#[test]
+fn variables_for_kavkas_keys_go_over_a_mounted_file() {
+    let more = [
+        ("KAFKA_KAVKA_AUTO_FORMAT_ENABLE", "false"),
+        ("KAFKA_CFG_KAVKA_PROTECTED_TOPICS", "orders"),
+    ];
+    let expected = settings(&[
+        ("node.id", "3"),
+        ("kavka.auto.format.enable", "false"),
+        ("kavka.protected.topics", "orders"),
+    ]);
+    for folder in [MOUNTED_DIR, CONFIG_DIR] {
+        let path = format!("{folder}/server.properties");
+        let files = [(path.as_str(), "node.id=3\nkavka.auto.format.enable=true")];
+        assert_eq!(node("PLAINTEXT", &more, &files).unwrap().properties, expected);
     }
 }
 

@@ -43,7 +43,7 @@ pub(super) struct Container<'a> {
 
 impl Container<'_> {
     /// Reads the container by the rules of the official images, or of Bitnami's. `file` is a configuration
-    /// file from the command line. With one, the variables set no keys.
+    /// file from the command line. With one, the variables set none of Kafka's keys.
     pub(super) fn describe(&self, file: Option<&Path>) -> Result<Description, CliError> {
         let mut node = Description::default();
         if !self.is_bitnami_image() {
@@ -86,6 +86,23 @@ impl Container<'_> {
         let value = self.variable(name).unwrap_or_default();
         let value = value.trim().trim_matches(['"', '\'']).to_ascii_lowercase();
         matches!(value.as_str(), "true" | "yes" | "1")
+    }
+
+    /// Takes all of Kafka's keys from `file`, as the other images do. Those have no rule for kavka's own
+    /// keys, and a safeguard must not be dropped in silence, so their variables override the file.
+    pub(super) fn read_file(
+        &self,
+        file: &Path,
+        key_of_variable: fn(&str) -> Option<String>,
+        node: &mut Description,
+    ) -> Result<(), CliError> {
+        node.properties = self.files.properties(file)?;
+        for (name, text) in self.variables {
+            if let Some(key) = key_of_variable(name).filter(|key| key.starts_with("kavka.")) {
+                self.set(node, name, &key, text)?;
+            }
+        }
+        Ok(())
     }
 
     /// Sets `key` to `text`, which comes from the variable `name`, as a line of a properties file would.

@@ -69,7 +69,7 @@ fn flags(command: clap::Command) -> clap::Command {
         .action(ArgAction::Append);
     let sources = "Like the apache/kafka image, it reads KAFKA_* variables and /mnt/shared/config/server.properties, \
                    and formats a new node with CLUSTER_ID. It also reads Bitnami's KAFKA_CFG_*. With --config, the \
-                   keys come from that file, and not from the variables.";
+                   keys come from that file, and only KAFKA_KAVKA_* variables override it.";
     command
         .arg(variables.help("Counts as an environment variable."))
         .arg(file(

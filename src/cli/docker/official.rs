@@ -34,7 +34,7 @@ const NOT_KEYS: &[&str] = &[
     "KAFKA_JMX_PORT",
 ];
 
-/// Fills in `node` from the container's variables and files. If a `file` is given, all keys come from it.
+/// Fills in `node` from the container's variables and files. A given `file` has all of Kafka's keys.
 pub(super) fn describe(
     container: &Container,
     file: Option<&Path>,
@@ -48,8 +48,7 @@ pub(super) fn describe(
     );
     container.export_log_levels(&[Path::new(MOUNTED_DIR)], node);
     if let Some(file) = file {
-        node.properties = container.files.properties(file)?;
-        return Ok(());
+        return container.read_file(file, key_of_variable, node);
     }
     let mounted = Path::new(MOUNTED_DIR).join("server.properties");
     if container.files.exists(&mounted) {

@@ -95,6 +95,21 @@ fn variables_go_over_a_mounted_file_and_replace_the_default_file() {
 }
 
 #[test]
+fn only_variables_for_kavkas_keys_go_over_the_file_of_the_command_line() {
+    let container = Container {
+        variables: &settings(&[
+            ("KAFKA_NODE_ID", "7"),
+            ("KAFKA_KAVKA_AUTO_FORMAT_ENABLE", "false"),
+        ]),
+        files: &settings(&[("/given", "node.id=3\nkavka.auto.format.enable=true")]),
+    };
+    assert_eq!(
+        container.describe(Some(Path::new("/given"))).unwrap().properties,
+        settings(&[("node.id", "3"), ("kavka.auto.format.enable", "false")])
+    );
+}
+
+#[test]
 fn changed_value_is_named_but_not_shown_and_the_switch_keeps_it() {
     let password = ("KAFKA_SSL_KEY_PASSWORD", r"top\\secret");
     let node = described(&[password, ("KAFKA_NODE_ID", "1")], &[]).unwrap();
