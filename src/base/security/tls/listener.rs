@@ -47,8 +47,19 @@ pub struct TlsClient {
 struct FollowedStores {
     options: TlsOptions,
     settings: StoreSettings,
+    shows_certificate: bool,
     /// The stamps of the files when they were last read, even if that has failed.
     stamps: Mutex<FileStamps>,
+}
+
+impl FollowedStores {
+    fn read(&self) -> Result<Arc<ClientConfig>, ConfigError> {
+        let mut stores = self.settings.load(CLIENT_VERIFIES_PEERS)?;
+        if !self.shows_certificate {
+            stores.keys.clear();
+        }
+        self.options.client_config(&stores)
+    }
 }
 
 impl fmt::Debug for TlsClient {
@@ -65,15 +76,21 @@ impl TlsClient {
 
     /// Returns a client that reads its stores again when their files have changed.
     pub fn following_files(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
+        let shows_certificate = true;
+        Self::following(settings, shows_certificate)
+    }
+
+    fn following(settings: &ListenerSettings<'_>, shows_certificate: bool) -> Result<Self, ConfigError> {
         let stores = StoreSettings::new(settings)?;
         let followed = FollowedStores {
             options: TlsOptions::without_sasl(settings)?,
             stamps: Mutex::new(stores.stamps()),
             settings: stores,
+            shows_certificate,
         };
         Ok(Self {
+            config: followed.read()?.into(),
             followed: Some(Box::new(followed)),
-            ..Self::new(settings)?
         })
     }
 
@@ -82,14 +99,10 @@ impl TlsClient {
         Self::with_options(settings, &TlsOptions::without_sasl(settings)?.for_https()?)
     }
 
-    /// Returns a client that trusts as these settings say, but shows none of their certificates.
+    /// Like [`Self::following_files`], but the client shows none of the settings' certificates.
     pub(crate) fn without_certificate(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
-        let mut stores = StoreSettings::new(settings)?.load(CLIENT_VERIFIES_PEERS)?;
-        stores.keys.clear();
-        Ok(Self {
-            config: TlsOptions::without_sasl(settings)?.client_config(&stores)?.into(),
-            followed: None,
-        })
+        let shows_certificate = false;
+        Self::following(settings, shows_certificate)
     }
 
     fn with_options(settings: &ListenerSettings<'_>, options: &TlsOptions) -> Result<Self, ConfigError> {
@@ -104,8 +117,7 @@ impl TlsClient {
         if let Some(followed) = &self.followed {
             let (stamps, mut stamps_read) = (followed.settings.stamps(), followed.stamps.lock());
             if std::mem::replace(&mut *stamps_read, stamps) != stamps {
-                let stores = followed.settings.load(CLIENT_VERIFIES_PEERS);
-                match stores.and_then(|stores| followed.options.client_config(&stores)) {
+                match followed.read() {
                     Ok(config) => self.config.store(config),
                     Err(error) => warn!("a client in this node keeps its old stores: {error}"),
                 }
@@ -522,5 +534,49 @@ impl ListenerTls {
         );
         let exception = format!("javax.net.ssl.SSLHandshakeException: {reason}");
         Err(ConfigError::KeyStore { message, exception })
+    }
+}
+
+#[cfg(test)]
+mod listener_test {
+    use super::super::test_certificates::{as_authority, issue};
+    use super::*;
+
+    #[test]
+    fn client_without_certificate_follows_its_trust_store() {
+        let folder = tempfile::tempdir().unwrap();
+        let [keys, trusted] =
+            ["keys.pem", "ca.crt"].map(|name| folder.path().join(name).display().to_string());
+        let write_stores = |name: &str| {
+            let authority = issue(name, None, as_authority);
+            let own = issue("node", Some(&authority), |_| {});
+            std::fs::write(&keys, own.key.serialize_pem() + &own.certificate.pem()).unwrap();
+            std::fs::write(&trusted, authority.certificate.pem()).unwrap();
+        };
+        write_stores("old");
+        let config = KafkaConfig::development_with(&[
+            ("ssl.keystore.type", "PEM"),
+            ("ssl.keystore.location", keys.as_str()),
+            ("ssl.truststore.type", "PEM"),
+            ("ssl.truststore.location", trusted.as_str()),
+            ("ssl.endpoint.identification.algorithm", ""),
+        ])
+        .unwrap();
+        let settings = ListenerSettings::new(&config, "EXTERNAL");
+        let client = TlsClient::without_certificate(&settings).unwrap();
+        // The names differ in length, so that the stamps differ even within one tick of the clock.
+        for name in ["a newer authority", "the authority that is the newest of all"] {
+            write_stores(name);
+            let stores = StoreSettings::new(&settings)
+                .unwrap()
+                .load(CLIENT_VERIFIES_PEERS)
+                .unwrap();
+            let server = TlsOptions::without_sasl(&settings)
+                .unwrap()
+                .server_config(&stores)
+                .unwrap();
+            handshake::rehearse(client.config(), server).unwrap();
+            assert!(!client.config().client_auth_cert_resolver.has_certs());
+        }
     }
 }
