@@ -342,6 +342,7 @@ fn change_of_addresses(before: &Roster, roster: &Roster, files: &NewFiles) -> To
 pub(super) fn renew(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<String>> {
     let mut cluster = Ingredients::load(flags, files)?;
     let trusted_before = cluster.roster.external_authorities.clone();
+    let switches_to_company = cluster.company.is_some() && !cluster.roster.uses_company_certificates;
     if let Some(company) = &cluster.company {
         cluster.roster.external_authorities = company.renewed_authorities()?;
         cluster.roster.uses_company_certificates = true;
@@ -385,13 +386,20 @@ pub(super) fn renew(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<Strin
         files.add_folder(&folder);
         client_files::add_for_admin(roster, &folder, files)?;
         lines.push(format!(
-            "But first let all clients trust the new ca.crt, as the settings in {} do.\nAfterwards, restart the \
-             brokers one at a time.",
+            "But first let all clients trust the new ca.crt, as the settings in {} do.",
             files.shown(&folder)
         ));
-    } else {
-        lines.push("A running kavka node loads them within seconds, and says so in its log.".to_owned());
     }
+    // A running broker accepts another authority, but not another subject, which the company chooses.
+    let advice = if switches_to_company {
+        "Afterwards, restart the brokers one at a time, because their certificates get other subjects."
+    } else if cluster.company.is_some() {
+        "A running kavka node loads them within seconds, and says so in its log.\nOnly a broker whose new \
+         certificate has another subject or fewer names logs an error, and needs a restart."
+    } else {
+        "A running kavka node loads them within seconds, and says so in its log."
+    };
+    lines.push(advice.to_owned());
     if cluster.company.is_some() || flags.has("extra-names") {
         roster.save(files)?;
     }

@@ -494,6 +494,24 @@ fn certificates_of_a_company_are_checked_and_serve_only_clients() {
 }
 
 #[test]
+fn renewal_asks_for_a_restart_only_where_a_subject_or_a_name_changes() {
+    let desk = Desk::new();
+    desk.company("acme");
+    desk.company("other");
+    desk.run("kavka init --hosts a c; cat c/admin/ca.crt >> acme/ca.crt; cat acme/ca.crt >> other/ca.crt");
+    assert!(!desk.run("kavka init --renew c").contains("restart"));
+    let switched = desk.run("kavka init --renew --certificates acme c");
+    assert!(switched.contains("restart the brokers"), "{switched}");
+    // The first of these keeps the authorities, and the second changes them.
+    for company in ["acme", "other"] {
+        let printed = desk.run(&format!("kavka init --renew --certificates {company} c"));
+        assert!(printed.contains("loads them within seconds"), "{printed}");
+        assert!(printed.contains("another subject or fewer names"), "{printed}");
+        assert!(!printed.contains("restart the brokers"), "{printed}");
+    }
+}
+
+#[test]
 fn one_node_serves_an_application_and_founds_only_once() {
     let mut desk = Desk::new();
     let host = desk.free_host();
