@@ -254,6 +254,43 @@ fn only_replica_without_its_folder_goes_on_after_the_store() {
     });
 }
 
+/// The machine of the only replica reboots while `__remote_log_metadata` has no leader. Returns whether that
+/// replica takes a record once an attempt to read the topic has timed out.
+fn serves_after_reboot_without_catalog(scene: &mut Scene, is_shut_down: bool) -> bool {
+    for index in [0, 1] {
+        scene.place(TopicPartition::new(REMOTE_LOG_METADATA_TOPIC, index), &[B, C]);
+    }
+    scene.stop_until_ended(B);
+    scene.stop_until_ended(C);
+    if is_shut_down {
+        scene.stop_until_ended(A);
+    }
+    scene.world.cut_power(A);
+    scene.restart_until_unfenced(A);
+    scene.await_leader(A);
+    scene.world.run_for(12_000);
+    scene.produce(A, scene.producer, new_value()).is_ok()
+}
+
+#[test]
+fn only_replica_waits_for_the_catalog_after_a_power_loss() {
+    passes(|variant| {
+        let mut scene = Scene::filled(variant, &[A]);
+        assert!(!serves_after_reboot_without_catalog(&mut scene, false));
+        assert_eq!(scene.recover(), 60);
+        assert_eq!(scene.write(1), 60);
+    });
+}
+
+#[test]
+fn only_replica_serves_without_the_catalog_after_a_clean_shutdown_and_a_reboot() {
+    passes(|variant| {
+        let mut scene = Scene::filled(variant, &[A]);
+        assert!(serves_after_reboot_without_catalog(&mut scene, true));
+        assert_eq!(scene.recover(), 61);
+    });
+}
+
 #[test]
 fn copies_go_on_although_a_failed_one_cannot_be_deleted() {
     passes(|variant| {

@@ -21,6 +21,8 @@ pub(crate) struct BootMarker {
     is_set: AtomicBool,
     /// True if the start found the marker of this boot.
     was_found: AtomicBool,
+    /// True if the last run left a marker and was shut down cleanly, and no loss has been found since.
+    was_closed_whole: AtomicBool,
 }
 
 impl BootMarker {
@@ -30,13 +32,16 @@ impl BootMarker {
             disk,
             is_set: AtomicBool::new(false),
             was_found: AtomicBool::new(false),
+            was_closed_whole: AtomicBool::new(false),
         }
     }
 
     /// Looks for the marker at the start. The caller must hold the directory's lock. The marker of another
     /// boot is removed: if the volume returned to the machine that wrote it, it would look valid again.
-    pub fn read(&self) {
-        if self.disk.exists(&self.path) {
+    /// Returns true if there was a marker, of whichever boot.
+    pub fn read(&self) -> bool {
+        let exists = self.disk.exists(&self.path);
+        if exists {
             self.is_set.store(true, Ordering::Release);
             let content = self.disk.read(&self.path).ok();
             let is_of_this_boot = content.is_some() && content == self.disk.boot_id().map(String::into_bytes);
@@ -45,6 +50,15 @@ impl BootMarker {
             }
         }
         self.was_found.store(self.is_set(), Ordering::Release);
+        exists
+    }
+
+    pub fn note_closed_whole(&self) {
+        self.was_closed_whole.store(true, Ordering::Release);
+    }
+
+    pub fn was_closed_whole(&self) -> bool {
+        self.was_closed_whole.load(Ordering::Acquire)
     }
 
     /// True if the start found this boot's marker, even if it was removed since because a log had lost
@@ -73,6 +87,7 @@ impl BootMarker {
     }
 
     pub fn remove(&self) -> std::io::Result<()> {
+        self.was_closed_whole.store(false, Ordering::Release);
         let was_set = self.is_set.swap(false, Ordering::AcqRel);
         if was_set {
             remove_if_exists(&*self.disk, &self.path)?;

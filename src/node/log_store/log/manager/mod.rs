@@ -203,8 +203,11 @@ impl ManagedDir {
             Err(error) => return Err(dir.fail(path, "opening", error)),
         };
         // This notes whether the machine has stayed up since the last run, so that unflushed records survive.
-        dir.boot_marker.read();
+        let was_marked = dir.boot_marker.read();
         let text = dir.read_text(&path.join(CLEAN_SHUTDOWN))?;
+        if was_marked && text.is_some() {
+            dir.boot_marker.note_closed_whole();
+        }
         Ok(Self {
             dir,
             lock: Mutex::new(Some(lock)),

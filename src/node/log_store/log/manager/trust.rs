@@ -23,6 +23,13 @@ impl UnifiedLog {
     pub fn has_survived_whole(&self) -> bool {
         self.log_dir().boot_marker.was_found() && self.is_directory_intact()
     }
+
+    /// True if the directory was intact at a clean shutdown, and this start has found no records missing,
+    /// even if the machine has rebooted. A clean shutdown alone proves nothing, because it may have followed
+    /// a start after a power loss.
+    pub fn was_closed_whole(&self) -> bool {
+        self.log_dir().boot_marker.was_closed_whole()
+    }
 }
 
 impl LogManager {

@@ -76,6 +76,28 @@ fn log_that_is_too_short_takes_both_claims_back_until_the_controller_knows() {
 }
 
 #[test]
+fn clean_shutdown_vouches_across_a_reboot_only_for_an_intact_directory() {
+    let is_whole = |manager: &LogManager| manager.get(&partition()).unwrap().was_closed_whole();
+    let disk = stopped_disk();
+    disk.lose_power(1);
+    let manager = start(&disk);
+    assert!(is_whole(&manager));
+    manager.mark_intact();
+    drop(manager);
+
+    disk.lose_power(1);
+    let manager = start(&disk);
+    assert!(!is_whole(&manager));
+    manager.shutdown(8).unwrap();
+    assert!(!is_whole(&start(&disk)));
+
+    let disk = stopped_disk();
+    let segment = disk.open(Path::new("/d/t-0/00000000000000000000.log"), OpenMode::ReadWrite);
+    segment.unwrap().set_len(0).unwrap();
+    assert!(!is_whole(&start(&disk)));
+}
+
+#[test]
 fn shutdown_before_the_logs_are_loaded_is_as_clean_as_the_one_before() {
     let disk = stopped_disk();
     open(&disk).shutdown(-1).unwrap();

@@ -63,9 +63,10 @@ async fn beginning(
     }
     let remote = match tiering.read_to_end(partition.id().key()).await {
         Ok(remote) => remote,
-        // The catalog cannot be read, but the log is not empty. Such a log has rarely lost a copied record,
-        // so its producers must not wait for long.
-        Err(error) if log.log_start_offset() < log.log_end_offset() => {
+        // This log has lost nothing in the reboot, and is compared only in case it comes from a backup. An
+        // empty one may have taken the place of a lost folder. Other logs wait without a limit. That cannot
+        // hold up the catalog, whose topic is never tiered.
+        Err(error) if log.was_closed_whole() && log.log_start_offset() < log.log_end_offset() => {
             warn!("{name} is served without a comparison with remote storage, because {error}");
             return Ok(None);
         }
