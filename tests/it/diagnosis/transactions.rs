@@ -158,6 +158,20 @@ fn abort_refuses_if_acls_hide_the_proof_of_a_commit() {
     );
     let (code, _, stderr) = operator.shell(&find);
     assert!(code == 1 && stderr.contains(cause), "{stderr}");
+
+    // This user may still write markers, but no broker tells it whether ids are hidden.
+    let (cluster, user) = ("--add --cluster", "User:ANONYMOUS");
+    operator.run(
+        "acls",
+        &format!("{cluster} --allow-principal {user} --operation All"),
+    );
+    operator.run(
+        "acls",
+        &format!("{cluster} --deny-principal {user} --operation Describe"),
+    );
+    wait_until("the ACL applies", || {
+        refusal_of(&operator, "abort").contains("may not describe the cluster")
+    });
 }
 
 #[test]

@@ -163,17 +163,23 @@ impl Cluster {
     /// Fails if `list_transactions` may leave out an id, which brokers do without an error. The code is
     /// TRANSACTIONAL_ID_AUTHORIZATION_FAILED if ACLs are the cause.
     pub async fn check_transactions_are_listed(&self) -> ClusterResult<()> {
-        let nodes = self.nodes().await?.into_iter();
-        let brokers = Vec::from_iter(nodes.map(|node| self.only_at(node.address)));
+        let nodes = self.nodes().await?;
+        let brokers = Vec::from_iter(nodes.iter().map(|node| self.only_at(node.address.clone())));
         let answers = join_all(brokers.iter().map(Self::node_report)).await;
         let reports = Vec::from_iter(answers.iter().flatten().flatten());
         let denied = ErrorCode::TransactionalIdAuthorizationFailed;
         let mut is_denied = reports.iter().any(|report| !report.may_describe_transactions);
-        // Without a report, an id that no ACL names shows whether the user has a permission for all.
         if reports.is_empty()
-            && let Some(broker) = brokers.first()
+            && let Some(node) = nodes.first()
         {
-            let described = broker
+            if self.takes_copies(node.id).await? {
+                let cause =
+                    "This user may not describe the cluster, which would show whether ACLs hide an id.";
+                return Err(ClusterError::api(denied, cause));
+            }
+            // Apache Kafka gives no report. An id that no ACL names shows whether the user has a permission
+            // for all, though not whether another ACL takes one away.
+            let described = brokers[0]
                 .describe_own_transactions(&["any-id.kavka-transactions"])
                 .await?;
             is_denied = matches!(described.first(), Some(Err(error)) if error.code() == denied);

@@ -369,7 +369,12 @@ async fn proof_of_commit(
     };
     let lists = cluster.list_transactions(&filter).await?;
     let Some(listed) = lists.values().flatten().next() else {
-        cluster.check_transactions_are_listed().await?;
+        // Only kavka's coordinators give a proof, and only kavka takes copies.
+        for broker in lists.keys() {
+            if cluster.takes_copies(*broker).await? {
+                return cluster.check_transactions_are_listed().await.map(|()| None);
+            }
+        }
         return Ok(None);
     };
     let record = cluster.describe_transaction(&listed.transactional_id).await?;
