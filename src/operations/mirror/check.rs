@@ -222,7 +222,7 @@ impl Mirror {
         for (name, original) in source.known_topics().filter(|(_, it)| !it.is_internal) {
             let state = self.state();
             match (
-                relation(&self.settings, (name, original), copy, &state, upstream),
+                relation(&self.settings, (name, original), [source, copy], &state, upstream),
                 state.topics.get(name).map(|it| &it.phase),
             ) {
                 _ if !self.settings.has_topic(name) => internal.extend(

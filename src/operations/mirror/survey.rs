@@ -88,7 +88,7 @@ impl Mirror {
             let fate = match relation(
                 &self.settings,
                 (name, original),
-                &survey.copy,
+                [&survey.source, &survey.copy],
                 &state,
                 &survey.upstream,
             ) {

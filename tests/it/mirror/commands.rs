@@ -203,6 +203,21 @@ fn way_back_that_is_left_running_copies_nothing_of_a_drill() {
 }
 
 #[test]
+fn topic_that_was_deleted_during_a_failover_does_not_make_it_last() {
+    let (old, new, mut mirror) = mirrored();
+    mirror.expect("promote --force --topics orders", 0, &[]);
+    produce(&new, "orders", "e").unwrap();
+    mirror.start("reverse");
+    wait_for(&old, "get-offsets --topic orders", "orders:0:5");
+    run(&new, "topics --delete --topic orders");
+    topic::create(&mut Client::connect(new.address()), "output", 1, &[]);
+    wait_until("the copier has seen the new topic", || {
+        assert!(!run(&old, "topics --list").contains("output"));
+        mirror.log().contains("no topic has failed over")
+    });
+}
+
+#[test]
 fn record_that_was_written_while_the_mark_was_off_is_not_taken_for_a_copy() {
     let (old, new, mirror) = mirrored();
     let set_limit = |bytes| {

@@ -78,7 +78,7 @@ impl Copier<'_> {
             match relation(
                 &mirror.settings,
                 (name, original),
-                &copy,
+                [&source, &copy],
                 &mirror.state(),
                 upstream,
             ) {

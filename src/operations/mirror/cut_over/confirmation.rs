@@ -15,21 +15,27 @@ fn promoted_ms(entry: &TopicEntry) -> Option<i64> {
     }
 }
 
-/// True if a failback must not begin to copy the source's topic that has this name and id.
-pub(super) fn may_be_of_drill(
+const UNCONFIRMED: &str = "It may hold the records of a drill. If production has really moved to the source, \
+     run `kavka mirror reverse --confirm-failover`. If the failback is over, stop `kavka mirror reverse`.";
+const WITHOUT_FAILOVER: &str = "It may hold the records of a drill, because no topic has failed over to the \
+     source. If the failback is over, stop `kavka mirror reverse`. To copy this topic, give it a mirror of its own.";
+
+/// Why a failback must not begin to copy the source's topic of this name. `id_at_source` gives a topic's
+/// present id.
+pub(super) fn reason_to_hold(
     settings: &Settings,
-    (name, id): (&str, &Option<String>),
+    name: &str,
+    id_at_source: &dyn Fn(&str) -> Option<String>,
     state: &State,
     upstream: &State,
-) -> bool {
+) -> Option<&'static str> {
     let mirror = state.mirrors.get(&settings.name).filter(|_| settings.is_reversed);
-    let Some(confirmed_ms) = mirror.and_then(|it| it.confirmed_ms) else {
-        return false;
+    let confirmed_ms = mirror?.confirmed_ms?;
+    // The entry of a promoted topic outlives that topic.
+    let promotion_of = |name: &str| {
+        let theirs = upstream.topics.get(name).filter(|it| it.id == id_at_source(name));
+        theirs.and_then(promoted_ms)
     };
-    let theirs = upstream.topics.get(name).filter(|it| it.id == *id);
-    if let Some(at_ms) = theirs.and_then(promoted_ms) {
-        return at_ms > confirmed_ms;
-    }
     // A topic that was created at the source is production's only while production runs there, and no drill.
     let is_back = |name: &str, theirs: &TopicEntry| {
         let own = state.topics.get(name);
@@ -39,8 +45,10 @@ pub(super) fn may_be_of_drill(
         .topics
         .iter()
         .filter(|(name, it)| !is_back(name, it) && settings.has_topic(name));
-    let latest_ms = away.filter_map(|(_, it)| promoted_ms(it)).max();
-    latest_ms.is_none_or(|at_ms| at_ms > confirmed_ms)
+    match promotion_of(name).or_else(|| away.filter_map(|(name, _)| promotion_of(name)).max()) {
+        Some(at_ms) => (at_ms > confirmed_ms).then_some(UNCONFIRMED),
+        None => Some(WITHOUT_FAILOVER),
+    }
 }
 
 impl Mirror {
@@ -104,7 +112,7 @@ mod confirmation_test {
         upstream
             .topics
             .insert("orders".into(), entry(0, Phase::Promoted { at_ms }));
-        may_be_of_drill(&settings, (name, &Some(name.to_owned())), &state, &upstream)
+        reason_to_hold(&settings, name, &|name| Some(name.to_owned()), &state, &upstream).is_some()
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream};
 
-use super::confirmation::may_be_of_drill;
+use super::confirmation::reason_to_hold;
 use crate::clusters::removal_of_parts;
 use crate::configs::limits;
 use crate::{Mirror, Settings, history, retention};
@@ -45,7 +45,7 @@ pub(crate) enum Relation {
 pub(crate) fn relation(
     settings: &Settings,
     (name, original): (&str, &Topic),
-    copy: &Metadata,
+    [source, copy]: [&Metadata; 2],
     state: &State,
     upstream: &State,
 ) -> Relation {
@@ -89,16 +89,12 @@ pub(crate) fn relation(
         }
         (None, None) => Relation::New,
     };
+    let id_at_source = |name: &str| source.topic(name).ok().and_then(id_of);
     match relation {
         Relation::New | Relation::Returning
-            if may_be_of_drill(settings, (name, &id_of(original)), state, upstream) =>
+            if let Some(reason) = reason_to_hold(settings, name, &id_at_source, state, upstream) =>
         {
-            Relation::Taken(
-                "It may hold the records of a drill. If production has really moved to the source, run \
-                 `kavka mirror reverse --confirm-failover`. If the failback is over, stop `kavka mirror \
-                 reverse`."
-                    .to_owned(),
-            )
+            Relation::Taken(reason.to_owned())
         }
         relation => relation,
     }
@@ -284,7 +280,7 @@ impl Mirror {
                 let Relation::Returning = relation(
                     &self.settings,
                     (name, original),
-                    sides.copy,
+                    [sides.source, sides.copy],
                     state,
                     sides.upstream,
                 ) else {
