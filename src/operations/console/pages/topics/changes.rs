@@ -21,8 +21,9 @@ use kavka_security::acl::AclOperation::{Alter, Delete};
 
 const NAMED_GROUPS_MAX: usize = 10;
 
-fn require_growable(topic: &NamedTopic<'_>) -> ConsoleResult<()> {
-    if topic.may_grow() {
+async fn require_growable(visit: &Visit, topic: &NamedTopic<'_>) -> ConsoleResult<()> {
+    let registry_topics = visit.cluster.registry_topics().await?;
+    if topic.may_grow() && !registry_topics.iter().any(|name| name == topic.name) {
         return Ok(());
     }
     Err(Problem::invalid(format!(
@@ -33,7 +34,7 @@ fn require_growable(topic: &NamedTopic<'_>) -> ConsoleResult<()> {
 
 pub(super) async fn growth_form(visit: &Visit) -> ConsoleResult {
     let topic = NamedTopic::of(visit, "name").await?;
-    if let Err(problem) = require_growable(&topic) {
+    if let Err(problem) = require_growable(visit, &topic).await {
         return Ok(topic.refusal_page("Add partitions", problem).into());
     }
     let count = topic.metadata.partitions.len();
@@ -56,7 +57,7 @@ pub(super) async fn growth_form(visit: &Visit) -> ConsoleResult {
 
 pub(super) async fn grow(visit: &Visit) -> ConsoleResult {
     let topic = NamedTopic::of(visit, "name").await?;
-    require_growable(&topic)?;
+    require_growable(visit, &topic).await?;
     topic.check_id_field(visit)?;
     let too_few = || Problem::invalid("Give a number above that of the present partitions.").at("partitions");
     let count = visit.form.number::<i32>("partitions")?;
