@@ -24,6 +24,7 @@ impl Mirror {
             self.check_is_own_source().await?;
             self.confirm_leaders().await?;
             let survey = self.survey().await?;
+            self.refuse_unconfirmed(&survey, &|name| patterns.names(name))?;
             for (name, entry) in chosen {
                 let is_wanted = match entry.phase {
                     Phase::Stopped { .. } => true,

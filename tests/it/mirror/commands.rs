@@ -197,9 +197,38 @@ fn way_back_that_is_left_running_copies_nothing_of_a_drill() {
     assert!(run(&old, "topics --describe --topic other").contains("max.message.bytes=5000"));
 
     mirror.kill();
-    mirror.expect("reverse --confirm-failover", 0, &[]);
+    mirror.expect(
+        "reverse --confirm-failover",
+        0,
+        &["it copies back other, output."],
+    );
     mirror.start("reverse");
     wait_for(&old, "get-offsets --topic o.*", "other:0:5\noutput:0:1");
+}
+
+#[test]
+fn commands_of_the_way_back_leave_production_alone_during_a_drill() {
+    let (old, new, mut mirror) = mirrored();
+    let fail_over = "promote --force --topics orders";
+    let fail_back = "promote --reverse --topics orders";
+    mirror.expect(fail_over, 0, &[]);
+    mirror.kill();
+    produce(&new, "orders", "e").unwrap();
+    mirror.start("reverse");
+    wait_for(&old, "get-offsets --topic orders", "orders:0:5");
+    mirror.expect(fail_back, 0, &[]);
+    mirror.kill();
+    mirror.expect("reverse --confirm-failover", 0, &["No topic waits"]);
+    mirror.start("run");
+    produce(&old, "orders", "f").unwrap();
+    wait_for(&new, "get-offsets --topic orders", "orders:0:6");
+
+    mirror.expect(fail_over, 0, &[]);
+    produce(&old, "orders", "production").unwrap();
+    for command in ["recopy --reverse --topics orders --execute", fail_back] {
+        mirror.expect(command, 1, &["nothing was changed", "records of a drill"]);
+    }
+    assert_eq!(values(&old, "orders"), "a b c d e f production");
 }
 
 #[test]

@@ -4,8 +4,11 @@
 //! apart. The first start of `reverse` confirms the promotions up to then. Later ones need a command that
 //! ends at once, so that no supervisor is set up to repeat it.
 
+use crate::survey::Survey;
 use crate::{Mirror, Settings};
-use kavka_cluster_client::mirror_state::{Change, Phase, State, TopicEntry};
+use kavka_cluster_client::mirror_state::{Change, MirrorEntry, Phase, State, TopicEntry};
+use kavka_copying::completeness::TopicFate;
+use kavka_copying::sentences::some_of;
 use kavka_copying::{CopyResult, refuse};
 
 fn promoted_ms(entry: &TopicEntry) -> Option<i64> {
@@ -16,9 +19,11 @@ fn promoted_ms(entry: &TopicEntry) -> Option<i64> {
 }
 
 const UNCONFIRMED: &str = "It may hold the records of a drill. If production has really moved to the source, \
-     run `kavka mirror reverse --confirm-failover`. If the failback is over, stop `kavka mirror reverse`.";
+     run `kavka mirror reverse FILE --confirm-failover`, and let `kavka mirror reverse` run. If the \
+     failback is over, stop it.";
 const WITHOUT_FAILOVER: &str = "It may hold the records of a drill, because no topic has failed over to the \
-     source. If the failback is over, stop `kavka mirror reverse`. To copy this topic, give it a mirror of its own.";
+     source. If the failback is over, stop `kavka mirror reverse`. To copy this topic, give it a mirror of \
+     its own.";
 
 /// Why a failback must not begin to copy the source's topic of this name. `id_at_source` gives a topic's
 /// present id.
@@ -52,20 +57,44 @@ pub(super) fn reason_to_hold(
 }
 
 impl Mirror {
+    fn unconfirmed_topics(&self, survey: &Survey) -> Vec<String> {
+        let mut fates = self.fates(survey, self.settings.selection.topic_patterns());
+        fates.retain(|_, fate| matches!(fate, TopicFate::LeftOut(reason) if reason == UNCONFIRMED));
+        fates.into_keys().collect()
+    }
+
+    /// During a drill, the state here is still that of the last failback. A command that went by it would
+    /// take production's topics for copies.
+    pub(crate) fn refuse_unconfirmed(&self, survey: &Survey, is_chosen: &dyn Fn(&str) -> bool) -> CopyResult {
+        match self
+            .unconfirmed_topics(survey)
+            .iter()
+            .find(|name| is_chosen(name))
+        {
+            Some(name) => refuse!("{name} is not copied back, and nothing was changed. {UNCONFIRMED}"),
+            None => Ok(()),
+        }
+    }
+
     pub(crate) async fn confirm_failover(&self) -> CopyResult {
-        let name = &self.settings.name;
-        self.store.refresh().await?;
+        let (name, now_ms) = (&self.settings.name, self.clock.now_ms());
+        let topics = self.unconfirmed_topics(&Box::pin(self.survey()).await?);
+        if topics.is_empty() {
+            self.say("No topic waits for a confirmation, so nothing was changed.");
+            return Ok(());
+        }
         let confirm = |state: &State| {
-            let Some(mut entry) = state.mirrors.get(name).cloned() else {
-                refuse!("The mirror {name} has never copied back. Start it without --confirm-failover.");
-            };
-            entry.confirmed_ms = Some(self.clock.now_ms());
-            Ok(vec![Change::put(name, &entry)])
+            let entry = state.mirrors.get(name).cloned().map(|it| MirrorEntry {
+                confirmed_ms: Some(now_ms),
+                ..it
+            });
+            Ok(Vec::from_iter(entry.map(|it| Change::put(name, &it))))
         };
         self.store.update(&confirm).await?;
-        self.say(
-            "While `kavka mirror reverse` runs, it copies back the topics that were promoted until now.",
-        );
+        self.say(format!(
+            "The failover is confirmed. While `kavka mirror reverse` runs, it copies back {}.",
+            some_of(topics)
+        ));
         Ok(())
     }
 }
@@ -74,7 +103,6 @@ impl Mirror {
 mod confirmation_test {
     use super::*;
     use kavka_cluster_client::Properties;
-    use kavka_cluster_client::mirror_state::MirrorEntry;
 
     /// `orders` was promoted at `at_ms`, and has the phase `own` here. The failover was confirmed at 10.
     fn is_held(name: &str, at_ms: i64, own: Phase) -> bool {

@@ -86,6 +86,10 @@ impl Mirror {
             if !promotion.is_forced {
                 first_of(failures.clone())?;
             }
+            if !promotion.is_forced && self.settings.is_reversed {
+                let survey = Box::pin(self.survey()).await?;
+                self.refuse_unconfirmed(&survey, &|name| chosen.contains_key(name))?;
+            }
             self.remark(format!(
                 "The chosen topics are {}.",
                 some_of(chosen.keys().cloned())
