@@ -371,7 +371,14 @@ fn command_gets_each_signal_and_can_still_use_the_cluster() {
         echo ready
         while true; do sleep 0.05; done"#;
     for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
-        let mut dev = Dev::start(&["--", "sh", "-c", script, program().to_str().unwrap()]);
+        turns::wait_for_turn();
+        let temporary = TempDir::new().unwrap();
+        // The tests themselves may run under nohup, and SIGHUP would then never arrive.
+        let mut command = Command::new("env");
+        command.arg("--default-signal").arg(program());
+        command.args(["dev", "--", "sh", "-c", script]).arg(program());
+        command.env("TMPDIR", temporary.path()).stdout(Stdio::piped());
+        let mut dev = Dev::spawn(command, temporary);
         assert_eq!(dev.line(), "ready\n");
         dev.signal(signal);
         assert_eq!(dev.line(), "Created topic late.\n");
