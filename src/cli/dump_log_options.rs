@@ -7,7 +7,6 @@ use clap::{Arg, ArgAction};
 use super::CliError;
 use super::basic_command::file_argument;
 use super::dump_log_decoders::{FieldDecoder, RecordDecoder};
-use kavka_collections::stable_sort::StableSort;
 use kavka_shell::Flags;
 use kavka_shell::flags::{file, optional_value, switch, value};
 
@@ -149,7 +148,7 @@ fn files_in_order(flags: &Flags) -> Result<Vec<PathBuf>, CliError> {
     if by_position.is_empty() {
         refuse!("Missing required argument \"[files]\"");
     }
-    by_position.stable_sort_by_key(|(position, _)| **position);
+    by_position.sort_by_key(|(position, _)| **position);
     Ok(by_position.into_iter().flat_map(|(_, files)| files).collect())
 }
 

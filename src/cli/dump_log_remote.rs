@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_record::Record;
 use kavka_tools::record_json::{self, FieldReader, Json};
 
@@ -118,7 +117,7 @@ fn print_field(data: &Json, name: &str) -> String {
             let by_epoch: BTreeMap<_, _> = entries
                 .iter()
                 .filter_map(|entry| Some((number(entry, "leaderEpoch")?, number(entry, "offset")?)))
-                .collect_by_insert();
+                .collect();
             let entries: Vec<_> = by_epoch
                 .iter()
                 .map(|(epoch, offset)| format!("{epoch}={offset}"))

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::CliError;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::meta_properties::META_PROPERTIES_NAME;
 use kavka_config::value::split_list;
 use kavka_config::{KafkaConfig, development_properties};
@@ -20,7 +19,7 @@ pub(super) fn load(file: Option<&Path>, overrides: &[(String, String)]) -> Resul
 
 /// The properties of a node that is started without a file.
 pub(super) fn without_file(overrides: &[(String, String)]) -> BTreeMap<String, String> {
-    let mut node: BTreeMap<String, String> = overrides.iter().cloned().collect_by_insert();
+    let mut node: BTreeMap<String, String> = overrides.iter().cloned().collect();
     let mut defaults = development_properties();
     set_default_log_dir(&mut node, &defaults.remove("log.dirs").unwrap_or_default());
     let is_controller = node

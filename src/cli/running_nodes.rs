@@ -11,7 +11,6 @@ use rustix::process::Pid;
 
 use super::invocation::{Invocation, Process};
 use super::{CliError, docker, node_config, start, strimzi};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_config::properties;
 use kavka_io::platform::{self, OtherProcess};
 
@@ -56,8 +55,7 @@ fn as_node(other: OtherProcess) -> Option<RunningNode> {
         let (name, value) = text.split_once('=')?;
         Some((name.to_owned(), value.to_owned()))
     };
-    let environment: BTreeMap<String, String> =
-        other.variables.iter().filter_map(variable).collect_by_insert();
+    let environment: BTreeMap<String, String> = other.variables.iter().filter_map(variable).collect();
     // Only a node has the thread of `telemetry/log_output.rs`.
     let has_log_thread = other.thread_names.iter().any(|name| name == "kavka-stdout");
     let properties = match process.invocation(words.collect()) {

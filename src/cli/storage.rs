@@ -18,7 +18,6 @@ use kavka_tools::cluster::feature_levels::{
 
 use super::basic_command::BasicCommand;
 use super::{CliError, founding_permit, node_config, scram, start};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_server::formatting::{self, DynamicVoter, FormatOptions, InitialControllers};
 use kavka_shell::Flags;
 use kavka_shell::flags::{file, switch, value};
@@ -281,7 +280,7 @@ fn inspect(disk: &dyn Disk, config: &KafkaConfig) -> StorageInfo {
         problems: Vec::new(),
     };
     let dirs = config.log_dirs.iter().chain([&config.metadata_log_dir]);
-    for dir in dirs.cloned().collect_by_insert::<BTreeSet<_>>() {
+    for dir in dirs.cloned().collect::<BTreeSet<_>>() {
         match disk.list(&dir) {
             Ok(_) => {
                 storage.read_ids(disk, &dir);

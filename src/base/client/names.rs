@@ -14,8 +14,6 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use kavka_collections::stable_sort::StableSort;
-
 /// A look-up gets this long before the remembered addresses are used. A healthy name server answers sooner,
 /// so a container that has returned with another address is found at the first attempt.
 const FRESH_ANSWER_WAIT: Duration = Duration::from_millis(20);
@@ -147,7 +145,7 @@ impl HostName {
                     // follow them.
                     let rank =
                         |address: &SocketAddr| state.addresses.iter().position(|known| known == address);
-                    found.stable_sort_by_key(|address| rank(address).unwrap_or(usize::MAX));
+                    found.sort_by_key(|address| rank(address).unwrap_or(usize::MAX));
                     state.addresses = found;
                 }
                 Ok(_) => state.last_failure = "the name has no address".to_owned(),
@@ -175,12 +173,12 @@ impl HostName {
     /// Moves the address to the front, and keeps the order of the others: `false` sorts before `true`.
     pub(super) fn try_first(&self, address: SocketAddr) {
         self.state
-            .send_modify(|state| state.addresses.stable_sort_by_key(|each| *each != address));
+            .send_modify(|state| state.addresses.sort_by_key(|each| *each != address));
     }
 
     pub(super) fn try_last(&self, address: SocketAddr) {
         self.state
-            .send_modify(|state| state.addresses.stable_sort_by_key(|each| *each == address));
+            .send_modify(|state| state.addresses.sort_by_key(|each| *each == address));
     }
 
     /// True if the name no longer leads to `address`. IPv4 and IPv6 addresses are asked for separately, and

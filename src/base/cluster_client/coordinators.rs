@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 
 use super::{Cluster, ClusterError, ClusterResult, CoordinatorKind, Node, Route, check, text};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_protocol::messages::find_coordinator_response::Coordinator;
 use kavka_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse, GroupId};
 use kavka_protocol::{ApiKey, ErrorCode, Request};
@@ -31,7 +30,7 @@ impl Cluster {
     ) -> ByGroup<T> {
         // `open` holds the groups without a final answer. Each attempt looks up their coordinators anew. If a
         // look-up fails or the time runs out, all groups that are still open get that error.
-        let mut open: BTreeSet<&str> = groups.iter().map(String::as_str).collect_by_insert();
+        let mut open: BTreeSet<&str> = groups.iter().map(String::as_str).collect();
         let (mut results, mut retry) = (ByGroup::new(), self.retry());
         let last_failure = 'attempts: loop {
             let mut failure = None;

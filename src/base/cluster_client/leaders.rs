@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 
 use super::{Cluster, ClusterError, ClusterResult, Metadata, Route, topic_name};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::messages::TopicName;
 use kavka_protocol::{ErrorCode, Request};
@@ -48,7 +47,7 @@ impl Cluster {
         read: impl Fn(R::Response) -> ByPartition<T>,
     ) -> ClusterResult<ByPartition<T>> {
         // `open` holds the partitions without a final answer. Each attempt looks up their leaders anew.
-        let mut open: BTreeSet<TopicPartition> = partitions.into_iter().collect_by_insert();
+        let mut open: BTreeSet<TopicPartition> = partitions.into_iter().collect();
         let (mut results, mut retry) = (BTreeMap::new(), self.retry());
         if open.is_empty() {
             return Ok(results);

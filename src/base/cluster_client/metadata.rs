@@ -6,7 +6,6 @@ use uuid::Uuid;
 
 use super::{ClusterError, ClusterResult, check};
 use kavka_client::Address;
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use kavka_protocol::messages::{BrokerId, MetadataResponse, TopicName};
@@ -92,7 +91,7 @@ impl Topic {
     fn of(topic: MetadataResponseTopic) -> ClusterResult<Self> {
         check(topic.error_code, None)?;
         let mut partitions: Vec<Partition> = topic.partitions.iter().map(Partition::of).collect();
-        partitions.stable_sort_by_key(|partition| partition.index);
+        partitions.sort_by_key(|partition| partition.index);
         Ok(Self {
             id: topic.topic_id,
             is_internal: topic.is_internal,

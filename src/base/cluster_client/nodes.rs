@@ -7,7 +7,6 @@ use tokio::time::Instant;
 
 use super::{CoordinatorKind, Node};
 use kavka_client::{Address, Peer, Pipeline};
-use kavka_collections::stable_sort::StableSort;
 
 /// A connection is made only if all others to its node are busy, so a client has no more than it has once
 /// needed at a time. With a low limit, a mirror of many brokers would close and open some all the time.
@@ -98,7 +97,7 @@ impl Nodes {
                 .chain(reserve),
         );
         // `None` sorts first, so the demoted nodes move to the end.
-        candidates.stable_sort_by_key(|address| self.demoted.iter().position(|each| each == address));
+        candidates.sort_by_key(|address| self.demoted.iter().position(|each| each == address));
         candidates
     }
 

@@ -7,7 +7,6 @@ use std::sync::LazyLock;
 use super::metadata_version::{
     ELIGIBLE_LEADER_REPLICAS_VERSION, GROUP_VERSION, KRAFT_VERSION, MetadataVersion, TRANSACTION_VERSION,
 };
-use kavka_collections::stable_sort::StableSort;
 
 /// The levels of a feature that a node can serve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,7 +57,7 @@ pub static SUPPORTED_FEATURES: LazyLock<Vec<(&str, VersionRange)>> = LazyLock::n
         let max = feature.default_since.len() as i16;
         supported.push((feature.name, VersionRange { min: 0, max }));
     }
-    supported.stable_sort_by_key(|(name, _)| *name);
+    supported.sort_by_key(|(name, _)| *name);
     supported
 });
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use super::node_report::{NodeReport, NodeTrouble, TROUBLES_OF_A_KIND_MAX, TroubleKind};
 use super::refusals::RefusalKind;
-use kavka_collections::stable_sort::StableSort;
 use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_telemetry::complaints;
 
@@ -132,7 +131,7 @@ impl TroubleList {
 
     pub fn into_report(mut self, node_id: i32) -> NodeReport {
         // A trouble of unknown age counts as the oldest.
-        self.found.stable_sort_by_key(|trouble| trouble.since_ms);
+        self.found.sort_by_key(|trouble| trouble.since_ms);
         let mut counts = BTreeMap::<&str, usize>::new();
         let mut troubles = Vec::new();
         for trouble in self.found {

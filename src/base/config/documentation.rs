@@ -4,7 +4,6 @@ use std::sync::LazyLock;
 
 use super::definition::topic_synonyms;
 use super::{ConfigDefinition, support};
-use kavka_collections::stable_sort::StableSort;
 
 /// Each pattern with its text. A pattern is a key, in which `*` stands for any text. A line of the file has
 /// patterns separated by spaces, a tab, and their text.
@@ -21,7 +20,7 @@ static TEXTS: LazyLock<Vec<(&str, &str)>> = LazyLock::new(|| {
         }
     }
     // The first match counts, so exact names go before the patterns with a star.
-    texts.stable_sort_by_key(|(pattern, _)| pattern.contains('*'));
+    texts.sort_by_key(|(pattern, _)| pattern.contains('*'));
     texts
 });
 

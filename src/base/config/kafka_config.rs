@@ -12,7 +12,6 @@ use super::secrets;
 use super::topic_guards::schema_checks::CheckLists;
 use super::value::{self, ConfigValue, FromConfigValue};
 use super::{ConfigDefinition, ConfigError, LogConfig, listener_changes, properties, support};
-use kavka_collections::stable_sort::CollectByInsert;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ProcessRole {
@@ -519,7 +518,7 @@ pub fn development_properties() -> BTreeMap<String, String> {
     ]
     .into_iter()
     .map(|(key, text)| (key.to_owned(), text.to_owned()))
-    .collect_by_insert()
+    .collect()
 }
 
 /// Removes a value that came from a Secret from the error. Otherwise, if the error names a key whose value

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use super::dynamic_config::{CLUSTER_LEVEL_LISTENER_CONFIGS, DYNAMIC_SECURITY_CONFIGS};
 use super::{ConfigError, KafkaConfig, listeners, support, value};
 use crate::listeners::{Endpoint, SecurityProtocol};
-use kavka_collections::stable_sort::CollectByInsert;
 
 pub const LISTENERS: &str = "listeners";
 pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
@@ -95,7 +94,7 @@ fn unchangeable_keys<'a>(config: &'a KafkaConfig, name: &str) -> BTreeMap<&'a st
     own.filter(|(key, _)| {
         !DYNAMIC_SECURITY_CONFIGS.contains(key) && !CLUSTER_LEVEL_LISTENER_CONFIGS.contains(key)
     })
-    .collect_by_insert()
+    .collect()
 }
 
 /// Words a fault in the list of `listeners` as Kafka does in its answer to a request.

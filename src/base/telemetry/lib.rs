@@ -19,8 +19,6 @@ use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 
-use kavka_collections::stable_sort::CollectByInsert;
-
 pub use {macros::library_path, macros::library_path_length, tracing, tracing::Level};
 
 /// Its level applies to every logger that has none of its own.
@@ -185,7 +183,7 @@ impl LogLevels {
         loggers::all()
             .filter(|(name, _)| self.by_logger.contains_key(name))
             .flat_map(|(_, modules)| modules.iter().copied())
-            .collect_by_insert()
+            .collect()
     }
 }
 

@@ -2,8 +2,6 @@
 
 use std::fmt::Display;
 
-use kavka_collections::stable_sort::StableSort;
-
 /// How many names a finding lists before it only counts the others.
 const NAMES_MAX: usize = 8;
 /// The width of the first column, which has a label such as `ok`.
@@ -122,7 +120,7 @@ impl Report {
 /// Lists the first few names in order, or returns `None` if there are none.
 pub(super) fn some_of<T: ToString>(names: impl IntoIterator<Item = T>) -> Option<String> {
     let mut names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
-    names.stable_sort();
+    names.sort();
     names.dedup();
     match names.len() {
         0 => None,

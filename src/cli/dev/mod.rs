@@ -26,7 +26,6 @@ use rustix::process::{Resource, getrlimit};
 
 use super::daemon::Launcher;
 use super::{CliError, basic_command, start};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_config::properties;
 use kavka_io::signals::{StopSignal, StopSignals};
 use kavka_io::{http, platform};
@@ -99,7 +98,7 @@ fn run_cluster(words: &[OsString]) -> Result<u8, CliError> {
 }
 
 async fn supervise(flags: &Flags, mut ending: Ending) -> Result<u8, CliError> {
-    let settings: BTreeMap<String, String> = start::overrides(flags)?.into_iter().collect_by_insert();
+    let settings: BTreeMap<String, String> = start::overrides(flags)?.into_iter().collect();
     if let Some(key) = settings.keys().find(|key| key.starts_with(REGISTRY_KEYS)) {
         refuse!(
             "{key} cannot be set, because the registry runs in no node. Use the /config of its REST API."

@@ -10,7 +10,6 @@ use super::Settings;
 use super::description::{Container, Description, Source};
 use super::files::Files;
 use crate::CliError;
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::meta_properties::META_PROPERTIES_NAME;
 use kavka_config::value::split_list;
 use kavka_log::meta_properties::CLUSTER_METADATA_DIR_NAME;
@@ -88,7 +87,7 @@ pub(super) fn choose(container: &Container, node: &mut Description) -> Result<()
 fn folders_on_volumes(folders: [&'static str; 5], mounts: &[Mount]) -> Vec<&'static str> {
     let mut on_volumes = folders.to_vec();
     on_volumes.retain(|folder| volume_of(folder, mounts).is_some());
-    on_volumes.stable_sort_by_key(|folder| volume_of(folder, mounts));
+    on_volumes.sort_by_key(|folder| volume_of(folder, mounts));
     on_volumes
 }
 

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use rustix::process::{Signal, kill_process};
 
 use crate::running_nodes;
-use kavka_collections::stable_sort::StableSort;
 use kavka_config::value::split_list;
 use kavka_shell::flags::value;
 use kavka_shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult, fail, say};
@@ -104,7 +103,7 @@ fn is_chosen(properties: &BTreeMap<String, String>, node_id: Option<&str>, roles
     let property = |key: &str| properties.get(key).map(|text| text.trim());
     let sorted = |roles: &str| {
         let mut roles = split_list(roles);
-        roles.stable_sort();
+        roles.sort();
         roles
     };
     match node_id {

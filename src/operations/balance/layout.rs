@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::TopicPartition;
 
 /// A disk that is fuller than this gives replicas away.
@@ -97,7 +96,7 @@ pub struct Drain {
 impl Layout {
     /// A broker that is named only by a partition is down.
     pub(super) fn new(mut brokers: Vec<Broker>, mut partitions: Vec<PartitionLayout>) -> Self {
-        let mut ids: BTreeSet<i32> = brokers.iter().map(|broker| broker.id).collect_by_insert();
+        let mut ids: BTreeSet<i32> = brokers.iter().map(|broker| broker.id).collect();
         for replica in partitions.iter().flat_map(PartitionLayout::all_replicas) {
             let is_missing = ids.insert(replica.broker);
             if is_missing {
@@ -107,8 +106,8 @@ impl Layout {
                 });
             }
         }
-        brokers.stable_sort_by_key(|broker| broker.id);
-        partitions.stable_sort_by(|a, b| a.name.cmp(&b.name));
+        brokers.sort_by_key(|broker| broker.id);
+        partitions.sort_by(|a, b| a.name.cmp(&b.name));
         Self {
             brokers,
             partitions,
@@ -130,7 +129,7 @@ impl Layout {
             .iter()
             .filter(|it| it.is_live)
             .map(|it| it.id)
-            .collect_by_insert()
+            .collect()
     }
 
     pub(super) fn partition(&self, name: &TopicPartition) -> Option<&PartitionLayout> {

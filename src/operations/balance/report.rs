@@ -4,7 +4,6 @@ use serde_json::{Value, json};
 
 use super::layout::{Broker, Disk, Drain, Layout};
 use super::planner::{Change, Goal, Load, Move, Place, Plan};
-use kavka_collections::stable_sort::StableSort;
 use kavka_shell::table::aligned;
 use kavka_shell::units::{bytes, counted, listed};
 
@@ -171,7 +170,7 @@ fn move_table(plan: &Plan) -> String {
         ]
     };
     let mut largest: Vec<_> = moves(plan).collect();
-    largest.stable_sort_by_key(|(change, _)| std::cmp::Reverse(change.bytes));
+    largest.sort_by_key(|(change, _)| std::cmp::Reverse(change.bytes));
     let count = largest.len() + reorders(plan).count();
     let mut rows = vec![["PARTITION", "SIZE", "FROM", "TO", "REASON"].map(str::to_owned)];
     let all_rows = largest

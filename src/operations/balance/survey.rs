@@ -12,7 +12,6 @@ use super::retention;
 use kavka_cluster_client::admin::log_dirs::LogDir;
 use kavka_cluster_client::admin::reassignments::Reassignment;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Node, Partition};
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::{NodeReport, TroubleKind};
 use kavka_protocol::ErrorCode;
@@ -221,7 +220,7 @@ async fn refuse_hidden_topics(cluster: &Cluster, metadata: &Metadata, stored: &S
 
 /// Describes a broker that has answered, and enters its replicas in `stored`.
 fn broker(node: &Node, mut log_dirs: Vec<LogDir>, stored: &mut Stored) -> Broker {
-    log_dirs.stable_sort_by(|a, b| a.path.cmp(&b.path));
+    log_dirs.sort_by(|a, b| a.path.cmp(&b.path));
     let mut disks = Vec::new();
     for (position, log_dir) in log_dirs.into_iter().enumerate() {
         disks.push(disk(node.id, position, log_dir, stored));

@@ -8,7 +8,6 @@ use super::overview::{BrokerAnswers, Retention};
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::admin::log_dirs::LogDir;
 use kavka_cluster_client::internal_retention::is_guarded;
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::ConfigResource;
 use kavka_concepts::node_report::TroubleKind;
 use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
@@ -26,7 +25,7 @@ pub(super) fn on_disk(directory: &LogDir) -> Vec<(&str, u64)> {
     }
     sizes.retain(|topic, _| !is_guarded(topic) && *topic != REMOTE_LOG_METADATA_TOPIC);
     let mut sizes = Vec::from_iter(sizes);
-    sizes.stable_sort_by_key(|(topic, size)| (std::cmp::Reverse(*size), *topic));
+    sizes.sort_by_key(|(topic, size)| (std::cmp::Reverse(*size), *topic));
     sizes.truncate(TOPICS_OF_A_DISK_MAX);
     sizes
 }

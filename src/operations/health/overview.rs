@@ -18,7 +18,6 @@ use kavka_cluster_client::admin::registrations::Registrations;
 use kavka_cluster_client::admin::replica_sets::{ReplicaSet, VOTER_PATIENCE};
 use kavka_cluster_client::mirror_state::STATE_TOPIC;
 use kavka_cluster_client::{ClusterError, ClusterResult, Metadata, Node};
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::{NodeReport, TroubleKind};
 use kavka_protocol::ErrorCode;
@@ -516,7 +515,7 @@ impl Overview {
             .filter_map(|set| Some((self.trouble_of(metadata, &set)?, set)))
             .collect();
         // Only the first few are shown, and the many partitions of the brokers' topics would hide the users'.
-        in_trouble.stable_sort_by_key(|(trouble, set)| {
+        in_trouble.sort_by_key(|(trouble, set)| {
             (
                 *trouble,
                 set.partition.as_ref().is_some_and(|it| is_internal(&it.topic)),
@@ -674,7 +673,7 @@ fn voters_of(quorum: &Quorum) -> ClusterResult<Vec<Voter>> {
         }
     });
     let mut voters: Vec<_> = voters.collect();
-    voters.stable_sort_by_key(|voter| voter.id);
+    voters.sort_by_key(|voter| voter.id);
     Ok(voters)
 }
 

@@ -9,7 +9,6 @@ use super::groups::Progress;
 use super::mirrors::Activity;
 use super::overview::{Broker, BrokerState, Overview, Part, Trouble};
 use kavka_cluster_client::admin::log_dirs::LogDir;
-use kavka_collections::stable_sort::StableSort;
 use kavka_shell::java_style::joined;
 use kavka_shell::table::aligned;
 use kavka_shell::units::{bytes, counted, duration};
@@ -137,7 +136,7 @@ fn brokers(overview: &Overview) -> Section {
     let mut brokers: Vec<(&i32, &Broker)> = overview.brokers.iter().collect();
     // The end of a long list is cut, so the brokers in trouble come first.
     let has_offline_disk = |it: &Broker| it.log_dirs.iter().flatten().any(|it| it.error.is_some());
-    brokers.stable_sort_by_key(|(id, it)| {
+    brokers.sort_by_key(|(id, it)| {
         it.state == BrokerState::Running && !has_offline_disk(it) && !overview.in_maintenance.contains(id)
     });
     let running = brokers

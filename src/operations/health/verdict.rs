@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 
 use super::{ROWS_MAX, set_json};
 use kavka_cluster_client::admin::replica_sets::ReplicaSet;
-use kavka_collections::stable_sort::StableSort;
 use kavka_shell::java_style::joined;
 
 /// What the cluster has shown about the node that is to stop.
@@ -60,7 +59,7 @@ impl Verdict {
         }
         sets.retain(|set| set.needs(node));
         // The quorum is listed first.
-        sets.stable_sort_by_key(|set| set.partition.is_some());
+        sets.sort_by_key(|set| set.partition.is_some());
         // A set that has a spare needs the node only because a replica lags, so it is behind. A set without a
         // spare is behind too while a replica lags, so that its pause cannot be accepted until none does.
         let (behind, without_spare) = sets

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use super::{Coverage, GroupTie};
 use crate::{Metadata, Topic, internal_retention};
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::activity::clients::{Application, ApplicationId, NodeClients, TopicUse, Traffic};
 
 #[derive(Debug, Default)]
@@ -82,14 +81,12 @@ impl Usage {
         add_up(&mut usage.topics);
         for mut application in applications.into_values() {
             add_up(&mut application.topics);
-            application.groups.stable_sort();
+            application.groups.sort();
             application.groups.dedup();
             application.is_node &= application.topics.is_empty() && application.groups.is_empty();
             usage.applications.push(application);
         }
-        usage
-            .applications
-            .stable_sort_by_key(|it| Reverse(it.requests.last_ms));
+        usage.applications.sort_by_key(|it| Reverse(it.requests.last_ms));
         usage
     }
 
@@ -101,7 +98,7 @@ impl Usage {
                 direction.of(find(&application.topics, topic)?)?.last_ms,
             ))
         }));
-        users.stable_sort_by_key(|(_, last_ms)| Reverse(*last_ms));
+        users.sort_by_key(|(_, last_ms)| Reverse(*last_ms));
         users
     }
 
@@ -183,7 +180,7 @@ fn added(one: Traffic, other: Traffic) -> Traffic {
 
 /// Leaves one entry for each topic, in the order of the names.
 fn add_up(topics: &mut Vec<TopicUse>) {
-    topics.stable_sort_by(|one, other| one.topic.cmp(&other.topic));
+    topics.sort_by(|one, other| one.topic.cmp(&other.topic));
     topics.dedup_by(|part, whole| {
         let is_same = part.topic == whole.topic;
         if is_same {

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use crate::{Cluster, ClusterError, ClusterResult, Route, check, text};
 use kavka_client::api_versions_request;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kavka_protocol::messages::{ApiVersionsResponse, UpdateFeaturesRequest, UpdateFeaturesResponse};
 
@@ -60,6 +59,6 @@ impl Cluster {
         levels
             .keys()
             .map(|name| (name.clone(), result_of(name)))
-            .collect_by_insert()
+            .collect()
     }
 }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::{ByGroup, Cluster, ClusterError, ClusterResult, Node, check, text};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::{TopicPartition, embedded_protocol};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::leave_group_request::MemberIdentity;
@@ -154,7 +153,7 @@ fn partitions_of<'a>(topics: impl Iterator<Item = (&'a str, &'a Vec<i32>)>) -> B
             .iter()
             .map(move |index| TopicPartition::new(name.clone(), *index))
     });
-    partitions.collect_by_insert()
+    partitions.collect()
 }
 
 fn consumer_group(
@@ -176,7 +175,7 @@ fn consumer_group(
             .chain(member.subscribed_topic_regex.as_deref())
             .filter(|name| !name.is_empty())
             .map(str::to_owned)
-            .collect_by_insert(),
+            .collect(),
         assignment: partitions(&member.assignment),
         target_assignment: Some(partitions(&member.target_assignment)),
         is_upgraded: (member.member_type >= 0).then_some(member.member_type == CONSUMER_MEMBER_TYPE),
@@ -211,7 +210,7 @@ fn classic_group(
             member.assignment = classic_assignment(&member.member_id, &described.member_assignment)?;
             let topics = embedded_protocol::subscribed_topics(&member.metadata).unwrap_or_default();
             let names = topics.iter().filter(|name| name.len() <= TOPIC_NAME_BYTES_MAX);
-            member.subscription = names.map(ToString::to_string).collect_by_insert();
+            member.subscription = names.map(ToString::to_string).collect();
         }
         Ok(member)
     });
@@ -255,8 +254,7 @@ fn share_group(
             client_id: member.client_id.to_string(),
             host: member.client_host.to_string(),
             epoch: Some(member.member_epoch),
-            subscription: (member.subscribed_topic_names.iter().map(|name| name.to_string()))
-                .collect_by_insert(),
+            subscription: (member.subscribed_topic_names.iter().map(|name| name.to_string())).collect(),
             assignment: partitions_of(topics.map(|topic| (topic.topic_name.as_str(), &topic.partitions))),
             ..GroupMember::default()
         }

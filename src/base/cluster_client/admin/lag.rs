@@ -11,7 +11,6 @@ use super::groups::{groups_in, offset_fetch_request};
 use super::offsets::IsolationLevel;
 use crate::coordinators::FIRST_OFFSET_FETCH_WITH_MANY_GROUPS;
 use crate::{Cluster, ClusterError, ClusterResult, Metadata, Node, Route, check, take_group};
-use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::{
     EarlierOffset, NodeReport, last_rebalance_in, retried_since_in, unchanged_since_in,
@@ -111,9 +110,9 @@ impl GroupLag {
     /// These are the ones that its members hold, or while they hold none, all others of its topics.
     pub fn with_missing(&self, commits: &[Commit], metadata: &Metadata) -> Vec<Commit> {
         let assigned = self.members().iter().flat_map(|member| &member.assignment);
-        let mut missing: BTreeSet<_> = assigned.cloned().collect_by_insert();
+        let mut missing: BTreeSet<_> = assigned.cloned().collect();
         if missing.is_empty() {
-            let topics: BTreeSet<_> = commits.iter().map(|it| &it.partition.topic).collect_by_insert();
+            let topics: BTreeSet<_> = commits.iter().map(|it| &it.partition.topic).collect();
             for name in topics {
                 let all = metadata.topic(name).into_iter().flat_map(|it| &it.partitions);
                 missing.extend(all.map(|it| TopicPartition::new(name.clone(), it.index)));
@@ -258,10 +257,7 @@ impl Cluster {
         let (shares, listed): (Vec<_>, Vec<_>) = listed.into_iter().partition(|it| has_type(it, "share"));
         let mut result = Ok(());
         for chunk in listed.chunks(GROUPS_PER_REQUEST) {
-            let listings: BTreeMap<_, _> = chunk
-                .iter()
-                .map(|listing| (&listing.group_id, listing))
-                .collect_by_insert();
+            let listings: BTreeMap<_, _> = chunk.iter().map(|listing| (&listing.group_id, listing)).collect();
             for group in self.fetch_all_offsets(chunk).await? {
                 match check(group.error_code, None) {
                     Ok(()) => {
@@ -374,7 +370,7 @@ impl Cluster {
         let groups = Vec::from_iter(groups.map(|(group, own)| (group, group.with_missing(own, metadata))));
         let mut partitions: BTreeSet<_> = (groups.iter().flat_map(|(_, commits)| commits))
             .map(|commit| commit.partition.clone())
-            .collect_by_insert();
+            .collect();
         partitions.retain(|partition| {
             let leader = metadata.partition(partition).ok().and_then(|state| state.leader);
             leader.is_some_and(&is_reachable)
@@ -392,7 +388,7 @@ impl Cluster {
             lags.push(group);
         }
         self.confirm_positions_before_start(&mut lags).await;
-        lags.stable_sort_by_key(|group| std::cmp::Reverse(group.lag));
+        lags.sort_by_key(|group| std::cmp::Reverse(group.lag));
         Ok(lags)
     }
 

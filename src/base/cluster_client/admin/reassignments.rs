@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::{
     ByPartition, Cluster, ClusterError, ClusterResult, Route, broker_ids, by_topic, check, completed,
 };
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::{TopicPartition, move_condition};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::alter_partition_reassignments_request::{
@@ -193,7 +192,7 @@ fn topics_to_elect(partitions: &[TopicPartition]) -> Vec<TopicPartitions> {
 }
 
 fn add_errors_for_left_out(results: &mut Vec<(TopicPartition, ClusterResult<()>)>, asked: &[TopicPartition]) {
-    let mut left_out: BTreeSet<&TopicPartition> = asked.iter().collect_by_insert();
+    let mut left_out: BTreeSet<&TopicPartition> = asked.iter().collect();
     for (partition, _) in results.iter() {
         left_out.remove(partition);
     }

@@ -8,7 +8,6 @@ use tokio::time::Instant;
 use super::log_dirs::LogDir;
 use super::reassignments::Reassignment;
 use crate::{Cluster, ClusterError, ClusterResult, Metadata};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState};
@@ -146,7 +145,7 @@ impl Cluster {
             .map(|replica| &*replica.partition.topic);
         let unlisted: BTreeSet<&str> = stored
             .filter(|topic| !metadata.topics.contains_key(*topic))
-            .collect_by_insert();
+            .collect();
         // A topic may also be unlisted because it has just been created or deleted.
         self.hidden_among(&Vec::from_iter(unlisted)).await
     }

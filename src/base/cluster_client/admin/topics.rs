@@ -8,7 +8,6 @@ use crate::{
     Cluster, ClusterError, ClusterResult, Partition, Route, Topic, broker_ids, check, completed, text,
     topic_name,
 };
-use kavka_collections::stable_sort::StableSort;
 use kavka_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
 };
@@ -269,9 +268,7 @@ impl Cluster {
             cursor = Some(at_topic.with_partition_index(next.partition_index));
         }
         for topic in described.values_mut().flatten() {
-            topic
-                .partitions
-                .stable_sort_by_key(|partition| partition.state.index);
+            topic.partitions.sort_by_key(|partition| partition.state.index);
         }
         Ok(described)
     }

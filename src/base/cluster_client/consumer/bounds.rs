@@ -7,7 +7,6 @@ use super::{
     Consumer, ConsumerSettings, OffsetReset, Plan, RecordSource, Start, Subscription, Verdict, about_topic,
 };
 use crate::{Cluster, ClusterError, ClusterResult};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
@@ -63,10 +62,8 @@ impl Cluster {
         let log_starts = within(patience, log_starts).await?;
         let mut starts = ends.clone();
         // `starts` moves back from the ends, and `missing` counts the records that are still to be found.
-        let mut missing: BTreeMap<TopicPartition, usize> = ends
-            .keys()
-            .map(|partition| (partition.clone(), count))
-            .collect_by_insert();
+        let mut missing: BTreeMap<TopicPartition, usize> =
+            ends.keys().map(|partition| (partition.clone(), count)).collect();
         let mut length = i64::try_from(count).unwrap_or(i64::MAX);
         loop {
             let mut windows = windows_before(&starts, length, &log_starts, &missing);

@@ -17,7 +17,6 @@ use super::group::Membership;
 use super::records::{ConsumerRecord, Fetched, Position, Verdict};
 use super::{ConsumerSettings, OffsetReset, Plan, Start, Subscription};
 use crate::{ClusterError, ClusterResult, Metadata, Partition, Topic};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_record::NO_PARTITION_LEADER_EPOCH;
@@ -197,9 +196,7 @@ impl Progress {
             .partitions
             .iter()
             .filter(|(_, followed)| followed.denials >= DENIALS_OF_A_DELETED_TOPIC);
-        let deleted: BTreeSet<TopicPartition> = deleted
-            .map(|(partition, _)| partition.clone())
-            .collect_by_insert();
+        let deleted: BTreeSet<TopicPartition> = deleted.map(|(partition, _)| partition.clone()).collect();
         let is_pattern = matches!(self.plan.subscription, Subscription::Pattern(_));
         if is_pattern && self.settings.group.is_none() && !deleted.is_empty() {
             self.remove(&deleted);
@@ -401,7 +398,7 @@ impl Progress {
     }
 
     pub(super) fn all_partitions(&self) -> BTreeSet<TopicPartition> {
-        self.partitions.keys().cloned().collect_by_insert()
+        self.partitions.keys().cloned().collect()
     }
 
     /// The group has given our partitions to others, so nothing of them may be committed any more.

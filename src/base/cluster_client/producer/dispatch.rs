@@ -15,7 +15,6 @@ use super::queue::Queue;
 use super::sender::{Broker, Producer};
 use crate::{ClusterError, ClusterResult, check, text, topic_name};
 use kavka_client::Backoff;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::produce_response::PartitionProduceResponse;
 use kavka_protocol::messages::{ProduceRequest, ProduceResponse, TransactionalId};
@@ -168,7 +167,7 @@ impl Producer {
         broker.has_unconfirmed = response.is_none();
         let topics = response.iter().flat_map(|response| &response.responses);
         let answers = topics.flat_map(|topic| &topic.partition_responses);
-        let answers: BTreeMap<i32, _> = answers.map(|answer| (answer.index, answer)).collect_by_insert();
+        let answers: BTreeMap<i32, _> = answers.map(|answer| (answer.index, answer)).collect();
         for partition in broker.in_flight.pop_front().unwrap_or_default() {
             let answer = answers.get(&(partition as i32));
             let result = match answer {

@@ -6,7 +6,6 @@ use unicode_normalization::UnicodeNormalization;
 use x509_parser::x509::X509Name;
 
 use super::der::{self, DerElement};
-use kavka_collections::stable_sort::StableSort;
 
 const COMMON_NAME: &str = "2.5.4.3";
 const EMAIL_ADDRESS: &str = "1.2.840.113549.1.9.1";
@@ -153,7 +152,7 @@ pub(super) fn canonical(name: &X509Name<'_>) -> Vec<CanonicalPart> {
     };
     let sorted = |part: &Vec<NameAttribute<'_>>| {
         let mut attributes: CanonicalPart = part.iter().map(NameAttribute::canonical).collect();
-        attributes.stable_sort();
+        attributes.sort();
         attributes
     };
     parts.iter().map(sorted).collect()

@@ -16,7 +16,6 @@ use super::scheme::{SCHEMES, Scheme};
 use super::session::TLS13_KEY_BYTES_MAX;
 use super::signature::{HashFunction, KeyType, SignatureMethod};
 use super::trust::PeerRole;
-use kavka_collections::stable_sort::StableSort;
 use kavka_config::ConfigError;
 use kavka_config::java::java_security::security_property;
 use kavka_config::java::jvm_options::{system_property, variable_of};
@@ -360,7 +359,7 @@ fn groups(
         unlisted.or_else(|| disabled.against(&used).map(ToString::to_string))
     };
     let mut groups = permitted("key exchange", key_exchange::groups(), against)?;
-    groups.stable_sort_by_key(|group| listed.as_ref().and_then(|list| list.position_of(group.name)));
+    groups.sort_by_key(|group| listed.as_ref().and_then(|list| list.position_of(group.name)));
     Ok(groups.iter().map(|group| group.group).collect())
 }
 

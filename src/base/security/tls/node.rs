@@ -9,7 +9,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::ListenerTls;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_config::{ConfigError, KafkaConfig};
 use kavka_telemetry::{complaints, error, warn};
 
@@ -33,9 +32,7 @@ impl NodeTls {
             .listeners
             .iter()
             .map(|endpoint| endpoint.listener_name.as_str());
-        let names: BTreeSet<&str> = bound
-            .chain([config.controller_listener_name()])
-            .collect_by_insert();
+        let names: BTreeSet<&str> = bound.chain([config.controller_listener_name()]).collect();
         let mut listeners = Vec::new();
         for name in names {
             let protocol = config.listener_security_protocol_map.get(name);

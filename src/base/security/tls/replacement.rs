@@ -7,7 +7,6 @@ use super::der;
 use super::distinguished_name::{canonical, rfc2253};
 use super::host_name::{address_of, alternative_names};
 use super::store::Stores;
-use kavka_collections::stable_sort::StableSort;
 use kavka_config::java::java_order::java_hash;
 use kavka_config::{ConfigError, ListenerSettings};
 
@@ -109,7 +108,7 @@ fn alternative_name_texts(certificate: &X509Certificate<'_>) -> Vec<String> {
     // A `HashSet` is printed in the order of its buckets. It has at least 16, and is at most 3/4 full. It
     // folds the upper half of a hash into the lower. The hash of the list `[a, b]` is `31 * (31 + a) + b`.
     let buckets = (names.len() * 4 / 3 + 1).next_power_of_two().max(16);
-    names.stable_sort_by_key(|(name_type, text)| {
+    names.sort_by_key(|(name_type, text)| {
         let hash = java_hash(text).wrapping_add(31 * (31 + name_type));
         (hash ^ (hash >> 16)) as usize % buckets
     });

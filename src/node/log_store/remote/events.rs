@@ -4,7 +4,6 @@ use bytes::{Buf, Bytes, BytesMut};
 use uuid::Uuid;
 
 use super::{RemoteSegment, SegmentState};
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_log::leader_epoch_cache::EpochEntry;
 use kavka_protocol::murmur2::partition_of_key;
@@ -163,7 +162,7 @@ fn segment_of(record: announcement::RemoteLogSegmentMetadataRecord) -> Option<Re
         epoch: entry.leader_epoch,
         start_offset: entry.offset,
     }));
-    epochs.stable_sort_by_key(|entry| entry.epoch);
+    epochs.sort_by_key(|entry| entry.epoch);
     let has_history = !epochs.is_empty() && epochs.is_sorted_by_key(|entry| entry.start_offset);
     let owner = &record.remote_log_segment_id.topic_id_partition;
     if offsets.start < 0 || offsets.is_empty() || !has_history {

@@ -7,7 +7,6 @@ use uuid::Uuid;
 
 use super::image::ReplayError;
 use super::partition::directory_id;
-use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::feature_table::VersionRange;
 use kavka_concepts::metadata_version::MetadataVersion;
 use kavka_protocol::StrBytes;
@@ -60,7 +59,7 @@ macro_rules! record_lists {
                     let (min, max) = (feature.min_supported_version, feature.max_supported_version);
                     (feature.name.to_string(), VersionRange { min, max })
                 };
-                features.iter().map(read).collect_by_insert()
+                features.iter().map(read).collect()
             }
 
             pub(super) fn write_features(features: &BTreeMap<String, VersionRange>) -> Vec<$feature> {
@@ -224,7 +223,7 @@ impl BrokerRegistration {
 /// Sorts as Java does, which compares both halves of an id as signed numbers.
 pub(crate) fn sorted_directories(directories: &[Uuid]) -> Vec<Uuid> {
     let mut sorted = directories.to_vec();
-    sorted.stable_sort_by_key(|id| {
+    sorted.sort_by_key(|id| {
         let (most, least) = id.as_u64_pair();
         (most.cast_signed(), least.cast_signed())
     });

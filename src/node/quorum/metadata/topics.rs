@@ -10,7 +10,6 @@ use uuid::Uuid;
 use super::image::ReplayError;
 use super::partition::PartitionRegistration;
 use kavka_collections::shared_map::SharedMap;
-use kavka_collections::stable_sort::StableSort;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicImage {
@@ -68,7 +67,7 @@ impl TopicsImage {
 
     pub fn sorted_by_name(&self) -> Vec<&Arc<TopicImage>> {
         let mut topics: Vec<_> = self.by_id.values().collect();
-        topics.stable_sort_by(|left, right| left.name.cmp(&right.name));
+        topics.sort_by(|left, right| left.name.cmp(&right.name));
         topics
     }
 

@@ -13,7 +13,6 @@ use std::sync::Arc;
 
 use super::otlp::{self, Buckets, Kind, Point, Value};
 use super::subscriptions::Client;
-use kavka_collections::stable_sort::StableSort;
 
 /// The lines that all clients together, and one of them, may have on the page.
 pub(super) const SERIES_MAX: usize = 50_000;
@@ -314,7 +313,7 @@ pub(super) fn write_lines(clients: &[Arc<ClientSeries>], page: &mut String) {
                 .map(|(key, value)| (key, client.identity.as_str(), value)),
         );
     }
-    all.stable_sort_by(|(left, ..), (right, ..)| left.name.cmp(&right.name));
+    all.sort_by(|(left, ..), (right, ..)| left.name.cmp(&right.name));
     let mut last_name = "";
     // Writing to a String cannot fail.
     for (key, identity, value) in all {

@@ -27,7 +27,6 @@ use super::login::ListenerLogin;
 use super::request_metrics::RequestMetrics;
 use super::{ConnectionLimits, InFlightLimits, NetworkError, RequestHandler};
 use kavka_api::{ConnectionContext, ListenerScope};
-use kavka_collections::stable_sort::StableSort;
 use kavka_config::KafkaConfig;
 use kavka_config::listeners::Endpoint;
 use kavka_io::alarm::with_alarm;
@@ -217,7 +216,7 @@ fn addresses(endpoint: &Endpoint, shares_port: bool) -> io::Result<Vec<SocketAdd
     let mut addresses: Vec<SocketAddr> = (endpoint.host.as_str(), endpoint.port)
         .to_socket_addrs()?
         .collect();
-    addresses.stable_sort_by_key(SocketAddr::is_ipv6);
+    addresses.sort_by_key(SocketAddr::is_ipv6);
     addresses.truncate(1);
     Ok(addresses)
 }

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kavka_client::look_up_ahead;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_config::KafkaConfig;
 use kavka_metadata::{MetadataDelta, MetadataImage, MetadataPublisher};
 
@@ -38,7 +37,7 @@ fn changed_hosts<'a>(
         .filter_map(|id| image.cluster.controllers.get(id))
         .flat_map(|controller| &controller.listeners)
         .filter(|listener| *listener.name == *config.controller_listener_name());
-    let mut hosts: BTreeSet<&str> = controllers.map(|listener| &*listener.host).collect_by_insert();
+    let mut hosts: BTreeSet<&str> = controllers.map(|listener| &*listener.host).collect();
     if config.is_broker() {
         for id in delta.changed_brokers().iter().filter(|id| **id != config.node_id) {
             if let Some(broker) = image.cluster.broker(*id)

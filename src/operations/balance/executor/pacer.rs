@@ -19,7 +19,6 @@ use super::Reports;
 use super::journal::{Configs, Key, Owner};
 use crate::layout::{Layout, PartitionLayout};
 use kavka_cluster_client::admin::configs::{FOLLOWER_RATE, LEADER_RATE};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 
 const MIB: u64 = 1 << 20;
@@ -191,7 +190,7 @@ impl Pacer {
                 .filter(move |id| !is_excused(*id));
             ids.map(|id| (partition.name.clone(), *id))
         });
-        let lagging: BTreeSet<_> = lagging.collect_by_insert();
+        let lagging: BTreeSet<_> = lagging.collect();
         self.step.has_isr_shrunk |= !lagging.is_subset(&self.lagging);
         self.lagging = lagging;
     }

@@ -98,7 +98,7 @@ impl Model {
             ..NodeReport::default()
         };
         let ids = (0..4).filter(|_| self.is_kavka);
-        ids.map(|id| (id, report.clone())).collect_by_insert()
+        ids.map(|id| (id, report.clone())).collect()
     }
 }
 

@@ -8,7 +8,6 @@ use super::journal::Journal;
 use super::{PARTITIONS_PER_REQUEST, Pace, Refusals};
 use crate::layout::{Drain, Layout, PartitionLayout};
 use crate::planner::{Change, Place};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 
 /// A move of fewer bytes is small: it is over before the next look at the cluster.
@@ -94,11 +93,7 @@ impl<'a> Schedule<'a> {
 /// The brokers on which the change would weigh: its targets, and the leader if a replica goes to another
 /// broker, because the new replica fetches from the leader.
 fn busy_brokers(partition: &PartitionLayout, change: &Change) -> BTreeSet<i32> {
-    let mut brokers: BTreeSet<i32> = change
-        .moves
-        .iter()
-        .map(|planned| planned.to.broker)
-        .collect_by_insert();
+    let mut brokers: BTreeSet<i32> = change.moves.iter().map(|planned| planned.to.broker).collect();
     if change
         .moves
         .iter()

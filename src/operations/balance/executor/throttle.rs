@@ -13,7 +13,6 @@ use crate::layout::Layout;
 use kavka_cluster_client::admin::configs::{
     FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, LOG_DIR_RATE,
 };
-use kavka_collections::stable_sort::CollectByInsert;
 
 const RATES: [&str; 3] = [LEADER_RATE, FOLLOWER_RATE, LOG_DIR_RATE];
 
@@ -128,8 +127,5 @@ fn list_text(wanted: &BTreeSet<String>, known: Option<&str>) -> Option<String> {
 
 fn entries(list: Option<&str>) -> BTreeSet<String> {
     let entries = list.unwrap_or("").split(',').map(str::trim);
-    entries
-        .filter(|it| !it.is_empty())
-        .map(str::to_owned)
-        .collect_by_insert()
+    entries.filter(|it| !it.is_empty()).map(str::to_owned).collect()
 }

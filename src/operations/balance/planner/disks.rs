@@ -16,7 +16,6 @@ use super::Goal;
 use super::state::{Obstacle, Spot, State};
 use super::swaps::{GAINS_IN_SIZE, Strictness, TOLERANCE_PERCENT};
 use crate::layout::FILL_PERCENT;
-use kavka_collections::stable_sort::StableSort;
 
 /// A disk that is this close to its share is even, however small the share is. If the user's
 /// `min_difference_bytes` is smaller, that applies instead.
@@ -70,7 +69,7 @@ pub(super) fn standings(state: &State<'_>, broker: usize, strictness: Strictness
         }
     };
     let mut standings: Vec<Standing> = open().map(standing).collect();
-    standings.stable_sort_by_key(|disk| Reverse(i128::from(disk.bytes) - i128::from(disk.share)));
+    standings.sort_by_key(|disk| Reverse(i128::from(disk.bytes) - i128::from(disk.share)));
     standings
 }
 

@@ -13,7 +13,6 @@ use std::collections::BTreeSet;
 use super::Goal;
 use super::state::{Slot, Spot, State};
 use crate::layout::{FILL_PERCENT, FULL_PERCENT};
-use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 
 // The least that a partition must gain in racks by a move.
 const ONE_MORE_RACK: i32 = 1;
@@ -42,7 +41,7 @@ pub(super) fn drain(state: &mut State<'_>) -> bool {
     let is_due = |it: &usize| state.holds[*it].is_none() && state.slots[*it].iter().any(Slot::must_leave);
     let mut partitions: Vec<usize> = (0..state.slots.len()).filter(is_due).collect();
     // Large partitions go first. The small ones fit into the gaps that the large ones leave.
-    partitions.stable_sort_by_key(|partition| Reverse(state.size(*partition)));
+    partitions.sort_by_key(|partition| Reverse(state.size(*partition)));
     let mut has_moved = false;
     for partition in partitions {
         let is_complete = drain_partition(state, partition);
@@ -118,7 +117,7 @@ pub(super) fn open_racks(state: &State<'_>) -> BTreeSet<usize> {
         .open
         .iter()
         .filter_map(|broker| state.brokers[*broker].rack)
-        .collect_by_insert()
+        .collect()
 }
 
 /// A broker that shares its rack with another replica, if one of `racks` has none.
@@ -140,7 +139,7 @@ pub(super) fn spread_over_racks(state: &mut State<'_>) -> bool {
     for partition in 0..state.slots.len() {
         while doubled_in_rack(state, partition, &racks).is_some() {
             let mut brokers: Vec<usize> = state.slots[partition].iter().map(|it| it.at.broker).collect();
-            brokers.stable_sort_by_key(|from| Reverse(crowding(state, partition, *from)));
+            brokers.sort_by_key(|from| Reverse(crowding(state, partition, *from)));
             // Of the replicas whose move would gain a rack, the one on the most crowded broker moves.
             let move_of = |from: usize| Some((from, best_spot(state, partition, from, ONE_MORE_RACK)?));
             let Some((from, spot)) = brokers.into_iter().find_map(move_of) else {
@@ -197,7 +196,7 @@ fn relieve(state: &mut State<'_>, broker: usize, disk: usize, partitions: &[usiz
     // An empty partition frees nothing, and one that is larger than the most room fits nowhere.
     let fits = |it: &usize| (1..=most_room.unwrap_or(0)).contains(&state.size(*it));
     let mut partitions: Vec<usize> = partitions.iter().copied().filter(fits).collect();
-    partitions.stable_sort_by_key(|partition| state.size(*partition));
+    partitions.sort_by_key(|partition| state.size(*partition));
     // There are two passes. The first goes from large to small, and takes only what frees no more than is
     // needed. The second goes from small to large and may overshoot, so the smallest that suffices ends it.
     let excess_now = |state: &State<'_>| excess(state, broker, disk, FILL_PERCENT);

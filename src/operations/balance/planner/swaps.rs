@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Goal;
 use super::state::{Obstacle, Spot, State};
-use kavka_collections::stable_sort::StableSort;
 
 pub(super) const TOLERANCE_PERCENT: u64 = 10;
 /// To be worth its copying, a swap must gain the larger replica's size divided by this.
@@ -168,7 +167,7 @@ fn exchange_arrivals(state: &mut State<'_>, band: Band, stocks: &mut [Stock]) ->
 /// considers at most `choices_max` replicas. Returns true if it has swapped any, and has not run out of time.
 fn sweep(state: &mut State<'_>, band: Band, stocks: &mut [Stock], choices_max: usize) -> bool {
     let mut brokers = state.open.clone();
-    brokers.stable_sort_by_key(|broker| state.brokers[*broker].bytes);
+    brokers.sort_by_key(|broker| state.brokers[*broker].bytes);
     let mut has_swapped = false;
     for &heavy in brokers.iter().rev() {
         let mut forbidden_racks = BTreeSet::new();

@@ -10,7 +10,6 @@ use super::state::{Obstacle, Slot, State};
 use super::swaps::{Band, Strictness};
 use super::{Goal, Unmet, counts, disks, placing};
 use crate::layout::{FILL_PERCENT, FULL_PERCENT};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_shell::units::{bytes, counted, listed};
 
 /// A broker does not report the replicas that wait for their deletion, so they look like other files.
@@ -179,8 +178,7 @@ fn uneven_counts(state: &State<'_>, partitions: &Range<usize>, what: &str) -> Op
     let here = partitions
         .clone()
         .filter(|it| state.slot(*it, from).is_some() && state.slot(*it, to).is_none());
-    let obstacles: BTreeSet<Option<Obstacle>> =
-        here.map(|it| state.way(it, from, to).err()).collect_by_insert();
+    let obstacles: BTreeSet<Option<Obstacle>> = here.map(|it| state.way(it, from, to).err()).collect();
     let text = |obstacle: Option<Obstacle>| match obstacle {
         Some(obstacle) => cause(obstacle),
         // The planner has only one reason to leave out a move that has no obstacle.

@@ -10,7 +10,6 @@ use super::{Browser, secret};
 use crate::history::Samples;
 use crate::view::Notice;
 use kavka_cluster_client::{ClientSettings, Cluster};
-use kavka_collections::stable_sort::StableSort;
 use kavka_io::clock::MonotonicMs;
 use kavka_security::sasl::scram::ScramMechanism;
 use kavka_security::sasl::secrets_are_equal;
@@ -129,7 +128,7 @@ impl Sessions {
     pub(super) fn add(&self, session: Rc<Session>) {
         let mut all = self.0.borrow_mut();
         // The session that has been idle longest comes first.
-        all.stable_sort_by_key(|each| each.last_used_ms.get());
+        all.sort_by_key(|each| each.last_used_ms.get());
         let of_user = |each: &Rc<Session>| each.user == session.user;
         if all.iter().filter(|each| of_user(each)).count() >= SESSIONS_OF_A_USER_MAX {
             let idlest = all.iter().position(of_user).unwrap_or(0);

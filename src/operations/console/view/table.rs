@@ -11,7 +11,6 @@ use super::lists::Listing;
 use super::widgets;
 use crate::fields::Fields;
 use crate::link::Link;
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 
 const SORT: &str = "sort";
@@ -235,7 +234,7 @@ impl<const N: usize> Table<N> {
         let is_descending = self.chosen_order().is_some_and(|order| order.is_descending);
         keys.resize(rows.len(), Key::Unknown);
         let mut keyed = Vec::from_iter(keys.into_iter().zip(rows.drain(..)));
-        keyed.stable_sort_by(|(one, _), (other, _)| compare(one, other, is_descending));
+        keyed.sort_by(|(one, _), (other, _)| compare(one, other, is_descending));
         rows.extend(keyed.into_iter().map(|(_, row)| row));
     }
 

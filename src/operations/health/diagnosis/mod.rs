@@ -50,7 +50,6 @@ use std::ops::Range;
 use self::finding::Kind;
 use super::overview::Overview;
 use kavka_cluster_client::internal_retention::is_guarded;
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::TroubleKind;
 use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
@@ -101,9 +100,9 @@ pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
     findings.extend(refusals::findings(&case, &findings));
     findings.extend(complaints::findings(&case, &findings));
     for finding in &mut findings {
-        finding.advice.stable_sort_by_key(|step| step.loses_records);
+        finding.advice.sort_by_key(|step| step.loses_records);
     }
-    findings.stable_sort_by_key(|finding| (finding.kind, finding.level));
+    findings.sort_by_key(|finding| (finding.kind, finding.level));
     findings
 }
 

@@ -9,7 +9,6 @@ use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, name, named};
 use super::{Case, schema_checks};
 use kavka_cluster_client::internal_retention::is_guarded;
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::activity::clients::node_that_replicates_as;
 use kavka_concepts::node_report::TroubleKind;
 use kavka_concepts::refusals::{Example, Refusal, RefusalKind, Subject};
@@ -82,7 +81,7 @@ pub(super) fn findings(case: &Case<'_>, known: &[Finding]) -> Vec<Finding> {
         sum.age_ms = sum.age_ms.max(reported.age_ms);
     }
     let mut sums = Vec::from_iter(sums);
-    sums.stable_sort_by_key(|(_, sum)| Reverse(sum.times));
+    sums.sort_by_key(|(_, sum)| Reverse(sum.times));
     Vec::from_iter(sums.iter().map(|(refusal, sum)| {
         let finding = of_node(refusal, sum).unwrap_or_else(|| finding(case, refusal, sum));
         finding.since(sum.age_ms)

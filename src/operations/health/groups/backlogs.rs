@@ -9,7 +9,6 @@ use crate::diagnosis::PATIENCE_MS;
 use kavka_cluster_client::admin::lag::{GroupLag, Position};
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_cluster_client::{ByPartition, Cluster, ClusterError, Metadata};
-use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::TopicPartition;
 
 /// A healthy group has unread records between two commits, but none that are this old.
@@ -59,10 +58,7 @@ pub(crate) struct OffsetsAtTime(pub(crate) ByPartition<i64>);
 
 impl OffsetsAtTime {
     pub(super) async fn ask(cluster: &Cluster, positions: Vec<&Position>, time_ms: i64) -> Self {
-        let partitions: BTreeSet<_> = positions
-            .iter()
-            .map(|it| it.partition.clone())
-            .collect_by_insert();
+        let partitions: BTreeSet<_> = positions.iter().map(|it| it.partition.clone()).collect();
         if partitions.is_empty() {
             return Self::default();
         }
@@ -119,10 +115,7 @@ impl Backlogs {
         is_each_wanted: bool,
     ) -> Self {
         let waiting = by_urgency(lags, now_ms);
-        let topics: BTreeSet<_> = waiting
-            .iter()
-            .map(|(_, it)| &it.partition.topic)
-            .collect_by_insert();
+        let topics: BTreeSet<_> = waiting.iter().map(|(_, it)| &it.partition.topic).collect();
         let all = lags
             .iter()
             .flat_map(|it| it.positions.iter().chain(&it.uncommitted));
@@ -183,7 +176,7 @@ fn by_urgency(lags: &[GroupLag], now_ms: i64) -> Vec<(&GroupLag, &Position)> {
         waiting.extend(unread.map(|it| (worst == Some(it), group, it)));
     }
     // A lag of 1 is most often a transaction's marker, at which an idle group stands for ever.
-    waiting.stable_sort_by_key(|(is_worst, _, it)| {
+    waiting.sort_by_key(|(is_worst, _, it)| {
         let standing = [PATIENCE_MS, BEHIND_MS].map(|ms| stands_for(it, ms));
         Reverse((*is_worst, it.lag() > 1, standing, it.lag()))
     });

@@ -9,7 +9,6 @@ use super::backlogs::{AGES_TIME_MAX, Backlog, Backlogs, OffsetsAtTime};
 use super::pace::MOMENTS_MS;
 use kavka_cluster_client::admin::lag::{GroupLag, Position};
 use kavka_cluster_client::{Cluster, Metadata};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::{ConfigResource, TopicPartition};
 
 /// Records are fetched for only so many groups, from the one with the most lag on.
@@ -59,7 +58,7 @@ async fn add_newest_ages(cluster: &Cluster, metadata: &Metadata, lags: &[GroupLa
         all.any(|it| it.position.lag() > usual && backlogs.is_behind(it) == Some(true))
             .then_some((&group.group_id, usual))
     });
-    let usual_lags: BTreeMap<_, _> = uneven.take(GROUPS_MAX).collect_by_insert();
+    let usual_lags: BTreeMap<_, _> = uneven.take(GROUPS_MAX).collect();
     let mut suspects = Vec::<&mut Backlog>::new();
     for (id, all) in &mut backlogs.by_group {
         if let Some(usual) = usual_lags.get(id) {
@@ -137,12 +136,12 @@ fn held_without_any_commit(group: &GroupLag) -> Vec<&Position> {
     if group.uncommitted.is_empty() || group.partitions_without_end > 0 {
         return Vec::new();
     }
-    let committed: BTreeSet<_> = group.positions.iter().map(|it| &it.partition).collect_by_insert();
+    let committed: BTreeSet<_> = group.positions.iter().map(|it| &it.partition).collect();
     let assignments = group.members().iter().map(|member| &member.assignment);
     let held: BTreeSet<_> = assignments
         .filter(|all| !all.iter().any(|it| committed.contains(it)))
         .flatten()
-        .collect_by_insert();
+        .collect();
     Vec::from_iter(group.uncommitted.iter().filter(|it| held.contains(&it.partition)))
 }
 

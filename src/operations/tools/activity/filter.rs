@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use kavka_cluster_client::activity::Direction::{Reads, Writes};
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::activity::clients::{Application, TopicUse};
 use kavka_shell::units::parse_bytes;
 use kavka_shell::{ToolError, ToolResult, misuse, time};
@@ -164,7 +163,7 @@ pub(super) const ORDERS: [&str; 6] = ["load", "in", "out", "requests", "connecti
 
 /// Sorts by one of `ORDERS`, with the largest first.
 pub(super) fn sort(applications: &mut [Application], order: &str) {
-    applications.stable_sort_by_key(|it| {
+    applications.sort_by_key(|it| {
         let amount = match order {
             "in" => Writes.sum(&it.topics).per_second,
             "out" => Reads.sum(&it.topics).per_second,

@@ -6,7 +6,6 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Node, Route};
-use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_config::java::java_order::{DEFAULT_CAPACITY, java_hash, sort_by_hash};
 use kavka_protocol::ApiKey;
 use kavka_protocol::messages::ApiVersionsResponse;
@@ -88,7 +87,7 @@ pub(super) fn print(call: &Call, answers: Vec<Answer>, error_text: fn(&ClusterEr
         ));
     }
     if call.out.is_json() {
-        documents.stable_sort_by_key(|node| node["id"].as_i64());
+        documents.sort_by_key(|node| node["id"].as_i64());
         call.out.json(&json!({ "nodes": documents }));
     }
 }
@@ -133,7 +132,7 @@ fn versions_text(offered: &[ApiVersion]) -> String {
     // Each API of a broker begins as unsupported, and the offered ones then replace their lines.
     let of_clients = ApiKey::all().filter(|key| key.info().on_broker);
     let unsupported = |key: ApiKey| (key.code(), format!("{}({}): UNSUPPORTED", key.name(), key.code()));
-    let mut lines: BTreeMap<i16, String> = of_clients.map(unsupported).collect_by_insert();
+    let mut lines: BTreeMap<i16, String> = of_clients.map(unsupported).collect();
     lines.extend(offered.iter().map(|api| (api.api_key, api_text(api))));
     format!("(\n\t{}\n)", joined(lines.values(), ",\n\t"))
 }

@@ -9,7 +9,6 @@ use super::feature_levels::{self, parse_feature, parse_release};
 use super::present;
 use kavka_cluster_client::Route;
 use kavka_cluster_client::admin::features::UpgradeType;
-use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::feature_table::{FEATURES, Feature};
 use kavka_concepts::metadata_version::MetadataVersion;
 use kavka_shell::connection::{broker_flags, controller_flag};
@@ -99,7 +98,7 @@ async fn describe(call: &Call) -> ToolResult {
     let mut versions = call.cluster()?.api_versions(route).await?;
     versions
         .supported_features
-        .stable_sort_by(|one, other| one.name.cmp(&other.name));
+        .sort_by(|one, other| one.name.cmp(&other.name));
     // A negative epoch means that there is none.
     let epoch = present(versions.finalized_features_epoch);
     let features = versions.supported_features.iter().map(|supported| {
@@ -188,9 +187,7 @@ fn levels_of(version: MetadataVersion) -> BTreeMap<String, i16> {
     let others = FEATURES
         .iter()
         .map(|feature| (feature.name.to_owned(), feature.default_level(version)));
-    others
-        .chain([(METADATA_VERSION.to_owned(), version.0)])
-        .collect_by_insert()
+    others.chain([(METADATA_VERSION.to_owned(), version.0)]).collect()
 }
 
 fn wanted_levels(flags: &Flags, operation: &str) -> ToolResult<BTreeMap<String, i16>> {

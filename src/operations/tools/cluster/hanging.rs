@@ -16,7 +16,6 @@ use super::table::table;
 use super::transactions::{failed_to, producer_json, report_doubt};
 use kavka_cluster_client::admin::transactions::{ProducerState, TransactionFilter};
 use kavka_cluster_client::{Cluster, ClusterResult, overlapped};
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
 use kavka_config::java::java_order::{DEFAULT_CAPACITY, sort_as_java_hash_map, sort_by_hash};
@@ -166,7 +165,7 @@ fn sort_as_java_does(hanging: &mut [OpenTransaction], mut ids: Vec<i64>) {
     // The hash is Java's `Long.hashCode`.
     sort_by_hash(&mut ids, DEFAULT_CAPACITY, |id| (id ^ (id >> 32)) as u32);
     let ranks: HashMap<i64, usize> = ids.into_iter().zip(0..).collect();
-    hanging.stable_sort_by_key(|(_, producer)| ranks.get(&producer.producer_id.0));
+    hanging.sort_by_key(|(_, producer)| ranks.get(&producer.producer_id.0));
 }
 
 /// `producer_ids` decide the order of the rows. They include the producers whose transactions do not hang.

@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 use super::{api_versions, required_number};
 use kavka_cluster_client::admin::registrations::Registration;
 use kavka_cluster_client::{Cluster, ClusterError, Node};
-use kavka_collections::stable_sort::StableSort;
 use kavka_config::java::java_order::{DEFAULT_CAPACITY, sort_by_hash};
 use kavka_protocol::ErrorCode;
 use kavka_shell::connection::{broker_flags, controller_flag};
@@ -69,7 +68,7 @@ async fn run(call: &Call) -> ToolResult {
                 .into_iter()
                 .map(|registration| registration.node)
                 .collect();
-            nodes.stable_sort_by_key(|node| node.id);
+            nodes.sort_by_key(|node| node.id);
             let answers = api_versions::ask_each(&cluster, nodes).await;
             api_versions::print(call, answers, ClusterError::java_text);
             Ok(())

@@ -11,7 +11,6 @@ use kavka_cluster_client::admin::transactions::{
     AbortMarker, DescribedTransaction, ProducerState, TransactionFilter,
 };
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, CoordinatorKind};
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_config::java::java_order::{DEFAULT_CAPACITY, sort_by_hash};
 use kavka_protocol::ErrorCode;
@@ -179,7 +178,7 @@ async fn describe(call: &Call, cluster: &Cluster) -> ToolResult {
     let coordinator = cluster.coordinator(CoordinatorKind::Transaction, id).await?.id;
     let duration_ms = transaction.start_time_ms.map(|start| now_ms() - start);
     if call.out.is_json() {
-        transaction.partitions.stable_sort();
+        transaction.partitions.sort();
         let partitions = transaction
             .partitions
             .iter()

@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 use super::changes::entries;
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::admin::configs::{ConfigChange, ConfigEntry};
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::ids::random_uuid;
 use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::java::java_order::sort_as_java_hash_map;
@@ -99,7 +98,7 @@ fn check_flags(flags: &Flags, action: &str) -> ToolResult {
 async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
     let mut names = cluster.list_config_resources(KIND).await?;
     if call.out.is_json() {
-        names.stable_sort();
+        names.sort();
         let subscriptions = Vec::from_iter(names.iter().map(|name| json!({ "name": name })));
         call.out.json(&json!({ "subscriptions": subscriptions }));
     } else {

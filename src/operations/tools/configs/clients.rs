@@ -7,7 +7,6 @@ use super::entity::{Entity, EntityType, Kind};
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::admin::quotas::{EntityQuotas, QuotaMatch};
 use kavka_cluster_client::admin::scram::{NewCredential, ScramUser};
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::client_quotas::{
     CLIENT_ID, CONNECTION_CREATION_RATE, CONSUMER_BYTE_RATE, CONTROLLER_MUTATION_RATE, ClientQuotaEntity, IP,
     PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, USER,
@@ -214,7 +213,7 @@ pub(super) async fn describe(call: &Call, cluster: &Cluster, entity: &Entity<'_>
         }
     }
     if call.out.is_json() {
-        quotas.stable_sort_by(|one, other| one.entity.cmp(&other.entity));
+        quotas.sort_by(|one, other| one.entity.cmp(&other.entity));
         let quotas = Vec::from_iter(quotas.iter().map(quotas_json));
         call.out
             .json(&json!({ "quotas": quotas, "scram_credentials": credentials }));

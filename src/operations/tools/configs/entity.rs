@@ -1,6 +1,5 @@
 //! What the flags of `configs` point at. Pure.
 
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::ConfigResourceType;
 use kavka_concepts::client_quotas::{CLIENT_ID, IP, USER};
 use kavka_shell::java_style::joined;
@@ -210,6 +209,6 @@ fn short_forms(flags: &Flags) -> ToolResult<(Vec<EntityType>, Vec<&str>)> {
 fn long_names(flags: &Flags) -> Vec<&str> {
     let placed = |flag| flags.positions(flag).iter().zip(flags.texts(flag));
     let mut names = Vec::from_iter(placed("entity-name").chain(placed("entity-default")));
-    names.stable_sort();
+    names.sort();
     names.into_iter().map(|(_, name)| name.as_str()).collect()
 }

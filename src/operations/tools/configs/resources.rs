@@ -10,7 +10,6 @@ use super::entity::{Entity, EntityType};
 use super::mark;
 use kavka_cluster_client::admin::configs::{ConfigChange, ConfigEntry};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
-use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::{ConfigResource, ConfigResourceType, topic_name};
 use kavka_config::ConfigDefinition;
 use kavka_config::describe::ConfigSource;
@@ -76,10 +75,7 @@ pub(super) async fn alter(
 
 async fn require_known_loggers(cluster: &Cluster, node: &ConfigResource, changes: &Changes) -> ToolResult {
     let loggers = cluster.configs_of(node).await?;
-    let loggers: BTreeSet<&str> = loggers
-        .iter()
-        .map(|logger| logger.name.as_str())
-        .collect_by_insert();
+    let loggers: BTreeSet<&str> = loggers.iter().map(|logger| logger.name.as_str()).collect();
     let unknown = Vec::from_iter(changes.keys().filter(|key| !loggers.contains(key)));
     if unknown.is_empty() {
         return Ok(());
@@ -117,7 +113,7 @@ pub(super) async fn describe(
         if !shows_all {
             configs.retain(|config| config.config_source == own_source(resource) as i8);
         }
-        configs.stable_sort_by(|one, other| one.name.cmp(&other.name));
+        configs.sort_by(|one, other| one.name.cmp(&other.name));
         if call.out.is_json() {
             documents.push(json!({
                 "entity_type": entity_type.name,
@@ -131,8 +127,7 @@ pub(super) async fn describe(
         }
     }
     if call.out.is_json() {
-        documents
-            .stable_sort_by(|one, other| one["entity_name"].as_str().cmp(&other["entity_name"].as_str()));
+        documents.sort_by(|one, other| one["entity_name"].as_str().cmp(&other["entity_name"].as_str()));
         call.out.json(&json!({ "entities": documents }));
     }
     Ok(())
@@ -184,12 +179,7 @@ async fn require_running(call: &Call, cluster: &Cluster, entity: &Entity<'_>) ->
     let Some(id) = entity.given_name().and_then(|name| name.parse::<i32>().ok()) else {
         return Ok(());
     };
-    let running: BTreeSet<i32> = cluster
-        .nodes()
-        .await?
-        .iter()
-        .map(|node| node.id)
-        .collect_by_insert();
+    let running: BTreeSet<i32> = cluster.nodes().await?.iter().map(|node| node.id).collect();
     if !running.contains(&id) {
         fail!(
             "Node {id} is not among the running nodes, which are {}.",

@@ -20,7 +20,6 @@ use super::{deletion, lag_seconds, listing, offset_deletion, reset, syntax};
 use kavka_cluster_client::admin::group_members::{GroupDescription, GroupMember, is_consumer_protocol};
 use kavka_cluster_client::admin::groups::CommittedOffset;
 use kavka_cluster_client::{ClusterResult, take_group};
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::subscription_regex::SubscriptionRegex;
 use kavka_config::java::java_order::sort_as_java_hash_map;
@@ -204,7 +203,7 @@ fn rows_of(
     logs: &Logs,
 ) -> ClusterResult<Vec<Value>> {
     let mut members: Vec<&GroupMember> = group.members.iter().collect();
-    members.stable_sort_by_key(|member| Reverse(member.assignment.len()));
+    members.sort_by_key(|member| Reverse(member.assignment.len()));
     let assigned: HashSet<&TopicPartition> = members.iter().flat_map(|it| &it.assignment).collect();
     let owned = members
         .iter()

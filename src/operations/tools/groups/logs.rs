@@ -9,7 +9,6 @@ use futures_util::future::{OptionFuture, join3};
 use super::plan::LogRange;
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_cluster_client::{ByPartition, Cluster, ClusterError, ClusterResult, Metadata};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
@@ -48,7 +47,7 @@ impl Logs {
         partitions: impl IntoIterator<Item = &TopicPartition>,
         wanted: Wanted,
     ) -> ClusterResult<Self> {
-        let mut partitions: BTreeSet<&TopicPartition> = partitions.into_iter().collect_by_insert();
+        let mut partitions: BTreeSet<&TopicPartition> = partitions.into_iter().collect();
         let mut topics: Vec<&str> = partitions.iter().map(|partition| &*partition.topic).collect();
         topics.dedup();
         let metadata = cluster.metadata(Some(&topics)).await?;

@@ -12,7 +12,6 @@ use super::names::Selection;
 use super::session::Session;
 use super::table::{Column, PARTITION, TOPIC, fixed};
 use kavka_cluster_client::{ClusterError, ClusterResult, take_group};
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_protocol::ErrorCode;
@@ -131,7 +130,7 @@ pub(super) async fn delete_start_offsets(session: &Session<'_>) -> Outcome {
         }
         _ => {}
     }
-    topics.stable_sort();
+    topics.sort();
     let error_of = |topic| result_of(&answer, topic).err().map(|error| error.to_string());
     let rows = topics
         .iter()

@@ -19,7 +19,6 @@ use super::{consumer_groups, internal_topics, target};
 use kavka_cluster_client::admin::groups::GroupOffsets;
 use kavka_cluster_client::admin::streams_groups::StreamsGroup;
 use kavka_cluster_client::{ByPartition, CALLS_AT_ONCE, ClusterError, ClusterResult, take_group};
-use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::TopicPartition;
 use kavka_config::java::java_order::{java_hash, sort_as_java_hash_map, sort_by_hash};
 use kavka_protocol::ErrorCode;
@@ -310,7 +309,7 @@ fn plan(
     }
     // Java's order decides which failure is reported, and the order of the request. Kafka's tool puts the
     // partitions that have a base into its map first.
-    bases.stable_sort_by_key(|(_, base)| base.is_none());
+    bases.sort_by_key(|(_, base)| base.is_none());
     sort_by_partition_hash(&mut bases, |(partition, _)| partition);
     new_offsets(target, bases, logs, remarks).map(Some)
 }
@@ -325,7 +324,7 @@ fn present_bases(
     // `--all-input-topics` leaves out the repartition topics, but `--input-topic` may name one.
     let with_repartition_topics = true;
     let positions = group.input_positions(with_repartition_topics)?;
-    let present: BTreeMap<TopicPartition, Option<i64>> = positions.into_iter().collect_by_insert();
+    let present: BTreeMap<TopicPartition, Option<i64>> = positions.into_iter().collect();
     let mut bases = Vec::new();
     for partition in partitions {
         // `--to-current` takes the end of the log where there is no base. That would be wrong for an offset
@@ -420,7 +419,7 @@ fn check_partitions(partitions: &[TopicPartition], logs: &Logs) -> Outcome {
             Ok(_) => {}
         }
     }
-    leaderless.stable_sort();
+    leaderless.sort();
     for (faulty, fault) in [(missing, "do not exist"), (leaderless, "have no leader")] {
         if !faulty.is_empty() {
             return Err(Failure::Thrown(format!(

@@ -13,7 +13,6 @@ use super::table::{
 use super::{deletion, lag_seconds, listing, offset_deletion, reset, syntax, target};
 use kavka_cluster_client::admin::group_members::GroupDescription;
 use kavka_cluster_client::admin::share_offsets::ShareOffset;
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_shell::{Call, Syntax, Tool, ToolResult, say};
@@ -104,7 +103,7 @@ async fn print_offsets(
     name: &str,
     mut offsets: Vec<(TopicPartition, ShareOffset)>,
 ) -> Outcome<Vec<Value>> {
-    offsets.stable_sort_by(|(one, _), (other, _)| one.cmp(other));
+    offsets.sort_by(|(one, _), (other, _)| one.cmp(other));
     let rows = offsets.iter().map(|(partition, it)| {
         json!({
             "group": name,
@@ -137,7 +136,7 @@ async fn print_offsets(
 /// Prints the table of members, and returns its rows for the JSON output.
 fn print_members(session: &Session<'_>, name: &str, group: &GroupDescription) -> Vec<Value> {
     let mut members = Vec::from_iter(&group.members);
-    members.stable_sort_by_key(|member| &member.member_id);
+    members.sort_by_key(|member| &member.member_id);
     let rows = members.into_iter().map(|it| {
         json!({
             "group": name,

@@ -18,7 +18,6 @@ use super::{deletion, lag_seconds, listing, offset_deletion, reset, syntax, topo
 use kavka_cluster_client::admin::groups::CommittedOffset;
 use kavka_cluster_client::admin::streams_groups::StreamsGroup;
 use kavka_cluster_client::{ByGroup, ClusterResult};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_protocol::messages::streams_group_describe_response::{Assignment, TaskIds};
@@ -183,7 +182,7 @@ impl Offsets {
         let committed: BTreeMap<&TopicPartition, &CommittedOffset> = committed
             .iter()
             .map(|(partition, commit)| (partition, commit))
-            .collect_by_insert();
+            .collect();
         let rows = active_partitions(group).into_iter().map(|partition| {
             let log = self.logs.range(&partition).map_err(failed_at(Stage::ReadLag))?;
             let commit = committed.get(&partition);

@@ -3,7 +3,6 @@
 use serde_json::{Value, json};
 
 use kavka_cluster_client::Node;
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_shell::java_style::joined;
 use kavka_shell::table::{cell_width, padded};
@@ -133,7 +132,7 @@ pub(super) fn assignment_text(assignment: &Value) -> String {
         format!("{name}:{}", joined(indexes.as_array().into_iter().flatten(), ","))
     };
     let mut texts: Vec<String> = topics.map(text).collect();
-    texts.stable_sort();
+    texts.sort();
     texts.join(";")
 }
 

@@ -8,7 +8,6 @@ use serde_json::json;
 use super::json_file::{JsonFile, Place, duplicates};
 use kavka_cluster_client::admin::reassignments::ElectionType;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_config::java::java_order::{DEFAULT_CAPACITY, sort_by_hash};
 use kavka_protocol::ErrorCode;
@@ -210,7 +209,7 @@ fn print_text(
 
 fn print_json(call: &Call, elections: &[Election]) {
     let mut elections = Vec::from_iter(elections);
-    elections.stable_sort_by(|(one, _), (other, _)| one.cmp(other));
+    elections.sort_by(|(one, _), (other, _)| one.cmp(other));
     let entries = elections.into_iter().map(|(partition, result)| {
         json!({
             "topic": &*partition.topic,

@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use kavka_cluster_client::ClusterError;
 use kavka_cluster_client::admin::log_dirs::{LogDir, StoredReplica};
-use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_config::java::java_order::{java_hash, sort_by_hash};
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::{switch, value};
@@ -75,8 +74,8 @@ async fn run(call: &Call) -> ToolResult {
 /// The `wanted` brokers, or all that run if none is wanted. They are sorted as in a `HashSet`, because
 /// Java's order decides which broker's failure is reported.
 fn chosen_brokers(wanted: Vec<i32>, running: Vec<i32>) -> ToolResult<Vec<i32>> {
-    let known: BTreeSet<i32> = running.iter().copied().collect_by_insert();
-    let unknown: BTreeSet<&i32> = wanted.iter().filter(|id| !known.contains(id)).collect_by_insert();
+    let known: BTreeSet<i32> = running.iter().copied().collect();
+    let unknown: BTreeSet<&i32> = wanted.iter().filter(|id| !known.contains(id)).collect();
     if !unknown.is_empty() {
         fail!(
             "ERROR: The given brokers do not exist from --broker-list: {}. Current existent brokers: {}",
@@ -137,10 +136,10 @@ fn stock_text(mut brokers: Vec<(i32, Vec<LogDir>)>, topics: &HashSet<&str>) -> S
 }
 
 fn print_json(call: &Call, mut brokers: Vec<(i32, Vec<LogDir>)>, topics: &HashSet<&str>) {
-    brokers.stable_sort_by_key(|(id, _)| *id);
+    brokers.sort_by_key(|(id, _)| *id);
     let mut entries = Vec::new();
     for (id, mut log_dirs) in brokers {
-        log_dirs.stable_sort_by(|one, other| one.path.cmp(&other.path));
+        log_dirs.sort_by(|one, other| one.path.cmp(&other.path));
         for mut log_dir in log_dirs {
             keep_topics(&mut log_dir.replicas, topics);
             if let Some(error) = &log_dir.error {
@@ -156,7 +155,7 @@ fn print_json(call: &Call, mut brokers: Vec<(i32, Vec<LogDir>)>, topics: &HashSe
 fn to_json(broker: i32, mut log_dir: LogDir) -> Value {
     log_dir
         .replicas
-        .stable_sort_by(|one, other| one.partition.cmp(&other.partition));
+        .sort_by(|one, other| one.partition.cmp(&other.partition));
     let replicas = log_dir.replicas.iter().map(|it| {
         json!({
             "topic": &*it.partition.topic,

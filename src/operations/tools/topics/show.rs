@@ -9,7 +9,6 @@ use kavka_cluster_client::admin::configs::ConfigEntry;
 use kavka_cluster_client::admin::reassignments::Reassignment;
 use kavka_cluster_client::admin::topics::{PARTITIONS_PER_RESPONSE, PartitionDescription, TopicDescription};
 use kavka_cluster_client::{Cluster, Metadata};
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::ids::uuid_text;
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_config::describe::ConfigSource;
@@ -107,7 +106,7 @@ pub(super) async fn describe(call: &Call, cluster: &Cluster) -> ToolResult {
         }
     }
     if call.out.is_json() {
-        documents.stable_sort_by(|one, other| one["name"].as_str().cmp(&other["name"].as_str()));
+        documents.sort_by(|one, other| one["name"].as_str().cmp(&other["name"].as_str()));
         call.out.json(&json!({ "topics": documents }));
     }
     Ok(())

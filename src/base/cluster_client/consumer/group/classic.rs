@@ -14,7 +14,6 @@ use crate::consumer::settings::{GroupSettings, milliseconds};
 use crate::consumer::watched::Pace;
 use crate::consumer::{Consumer, is_transient, unless_transient};
 use crate::{Cluster, ClusterError, ClusterResult, check, text};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::{TopicPartition, embedded_protocol};
 use kavka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kavka_protocol::messages::leave_group_request::MemberIdentity;
@@ -117,7 +116,7 @@ impl Consumer {
             let topics: BTreeSet<&String> = subscribers
                 .iter()
                 .flat_map(|subscriber| &subscriber.topics)
-                .collect_by_insert();
+                .collect();
             basis.partition_counts = self.partition_counts(topics.into_iter()).await?;
             // A leader that is told to skip the assignment still needs the counts, for `wait_for_change`.
             if !joined.skip_assignment {

@@ -18,7 +18,6 @@ use crate::consumer::progress::Progress;
 use crate::consumer::settings::{GroupSettings, milliseconds};
 use crate::consumer::watched::Pace;
 use crate::{ClusterResult, check, text, topic_name};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kavka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
@@ -214,7 +213,7 @@ fn take_over(progress: &mut Progress, wanted: BTreeMap<TopicPartition, Uuid>) {
     let owned: BTreeSet<(Uuid, i32)> = wanted
         .iter()
         .map(|(partition, id)| (*id, partition.partition))
-        .collect_by_insert();
+        .collect();
     let is_complete = owned == progress.membership.target;
     progress.needs_metadata |= !is_complete;
     // Whether an empty assignment is complete is decided in `send_heartbeats`.

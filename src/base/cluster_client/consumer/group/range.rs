@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use kavka_collections::stable_sort::StableSort;
-
 #[derive(Debug)]
 pub(super) struct Subscriber {
     pub(super) member_id: String,
@@ -19,7 +17,7 @@ pub(super) fn assign<'a>(
     partition_counts: &BTreeMap<String, i32>,
 ) -> BTreeMap<&'a str, Vec<(&'a str, Range<i32>)>> {
     let mut ordered: Vec<&Subscriber> = subscribers.iter().collect();
-    ordered.stable_sort_by_key(|member| {
+    ordered.sort_by_key(|member| {
         (
             member.instance_id.is_none(),
             &member.instance_id,

@@ -17,7 +17,6 @@ use crate::consumer::watched::Pace;
 use crate::consumer::{about_topic, is_transient};
 use crate::{ClusterError, ClusterResult, check, text};
 use kavka_client::Peer;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::share_acknowledge_request::{
@@ -160,7 +159,7 @@ impl<'a> Session<'a> {
             .led_partitions()
             .filter(|partition| partition.leader == self.leader)
             .map(|partition| (partition.topic_id, partition.index))
-            .collect_by_insert();
+            .collect();
         let request = self.fetch_request(state, &wanted)?;
         self.partitions = wanted;
         Some(request)

@@ -8,7 +8,6 @@ use rustls::pki_types::PrivateKeyDer;
 
 use super::{StoreAccess, StoreError, der, jks, pem, pkcs12, private_key};
 use crate::tls::trust::is_valid_at;
-use kavka_collections::stable_sort::StableSort;
 
 const SIGNED_DATA: &str = "1.2.840.113549.1.7.2";
 /// The tag of the certificates within SignedData (RFC 5652).
@@ -124,7 +123,7 @@ impl Bundle {
         // A root that clients lack must not take the place of its cross-signed twin.
         let is_dead_end = |it: &[u8]| is_root(it) && authorities.iter().all(|trusted| trusted != it);
         let mut all = Vec::from_iter(self.certificates.iter().chain(authorities).map(Vec::as_slice));
-        all.stable_sort_by_key(|it| (is_out_of_date(it), is_dead_end(it)));
+        all.sort_by_key(|it| (is_out_of_date(it), is_dead_end(it)));
         let mut failure = StoreError::KeyMismatch;
         for leaf in all
             .iter()

@@ -10,7 +10,6 @@ use super::{StoreAccess, StoreEntry, StoreError, der, private_key};
 use crate::tls::distinguished_name::rfc2253;
 use crate::tls::signature::{KeyType, SUPPORTED_KEYS, SubjectKey};
 use crate::tls::trust::TrustAnchors;
-use kavka_collections::stable_sort::StableSort;
 use kavka_config::java::jvm_options::system_property;
 use kavka_config::{ConfigError, ListenerSettings};
 
@@ -58,7 +57,7 @@ impl Stores {
     fn load_keys(&mut self, source: &StoreSource) -> Result<(), StoreError> {
         let mut entries = source.read()?;
         // The entries with a private key come first, and each kind is in the order of the aliases.
-        entries.stable_sort_by_key(|entry| (entry.key.is_none(), entry.alias.clone()));
+        entries.sort_by_key(|entry| (entry.key.is_none(), entry.alias.clone()));
         let mut failure = StoreError::NoKey;
         for StoreEntry {
             alias,

@@ -15,7 +15,6 @@ use super::driver::{AppendConfig, Completion, ShardEvent};
 use super::log::{PartitionLog, coordinator_error};
 use super::shard::{CoordinatorShard, OperationContext, Outcome, Token, TopicChanges, TransactionEnd};
 use super::task::{LoadSummary, PartitionTask, TaskControl, TaskEnvironment};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_io::clock::Clock;
 use kavka_metadata::{LocalReplicaChanges, MetadataCache, MetadataImage};
@@ -174,7 +173,7 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
         partitions
             .iter()
             .map(|(index, handle)| (*index, handle.control.state_name()))
-            .collect_by_insert()
+            .collect()
     }
 
     /// Every shard sees the new metadata before its next operation.

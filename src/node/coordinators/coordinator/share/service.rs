@@ -17,7 +17,6 @@ use crate::runtime::{
     CoordinatorRuntime, Outcome, PartitionLog, RuntimeConfig, TopicChanges, coordinator_error,
 };
 use crate::topic_partitions::CoordinatorPartitions;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_io::clock::Clock;
 use kavka_io::threads;
@@ -224,7 +223,7 @@ impl MetadataPublisher for ShareCoordinatorService {
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
         let topics = delta.topics_delta();
         self.runtime.on_local_changes(&topics.local_changes(self.node_id));
-        let deleted: BTreeSet<Uuid> = topics.deleted_topics().map(|topic| topic.id).collect_by_insert();
+        let deleted: BTreeSet<Uuid> = topics.deleted_topics().map(|topic| topic.id).collect();
         // The shards only look topics up in the image, so they need no list of the changes.
         if !deleted.is_empty() || topics.changed_topics().next().is_some() {
             self.runtime.on_metadata_update(image, &TopicChanges::default());

@@ -27,7 +27,6 @@ use super::pass::LogToClean;
 use crate::error::unless_disk_full;
 use crate::segment::floor_segment;
 use crate::{LogError, UnifiedLog};
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_telemetry::warn;
 
@@ -138,7 +137,7 @@ impl LogCleanerManager {
                 dirty.push(candidate);
             }
         }
-        dirty.stable_sort_by(|one, other| {
+        dirty.sort_by(|one, other| {
             let by_deadline = other.needs_compaction_now.cmp(&one.needs_compaction_now);
             by_deadline.then(other.cleanable_ratio().total_cmp(&one.cleanable_ratio()))
         });

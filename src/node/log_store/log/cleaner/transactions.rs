@@ -9,7 +9,6 @@ use std::collections::{BTreeSet, BinaryHeap, HashMap, HashSet};
 use bytes::Bytes;
 
 use crate::segment::transaction_index::AbortedTxn;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_record::control_record::{ControlRecordType, control_type_of};
 use kavka_record::{BatchHeader, RecordError};
 
@@ -34,7 +33,7 @@ impl CleanedTransactions {
     /// Adds the aborted transactions of the segment that is cleaned next.
     pub fn add_aborted(&mut self, aborted: impl IntoIterator<Item = AbortedTxn>) {
         // The set drops any transaction that `aborted` has twice.
-        let added: BTreeSet<AbortedTxn> = aborted.into_iter().collect_by_insert();
+        let added: BTreeSet<AbortedTxn> = aborted.into_iter().collect();
         self.upcoming.extend(added.into_iter().map(Reverse));
     }
 

@@ -6,7 +6,6 @@ use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use crate::{LogManager, UnifiedLog};
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_telemetry::warn;
 
@@ -75,7 +74,7 @@ impl LogManager {
                 });
             }
         }
-        replicas.stable_sort_by(|one, other| {
+        replicas.sort_by(|one, other| {
             (&one.topic_partition, one.is_future).cmp(&(&other.topic_partition, other.is_future))
         });
         let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);

@@ -25,7 +25,6 @@ use crate::error::unless_disk_full;
 use crate::recovery::{CheckpointedOffsets, LogLoader};
 use crate::unified_log::durable::make_durable;
 use crate::{LogError, LogManager, RecoveryProgress, UnifiedLog};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_config::LogConfig;
 use kavka_protocol::internal_topics::CLUSTER_METADATA_TOPIC;
@@ -138,7 +137,7 @@ impl LogManager {
         self.seal_dirs();
         let survivors = loaded_dirs.iter().filter(|dir| dir.has_outlived_a_kill).count();
         let checkpointed = loaded_dirs.into_iter().flat_map(|dir| dir.checkpointed);
-        Ok((survivors >= self.config.log_dirs.len()).then(|| checkpointed.collect_by_insert()))
+        Ok((survivors >= self.config.log_dirs.len()).then(|| checkpointed.collect()))
     }
 
     /// Makes the loaded logs the manager's, and then marks their directories as loaded.

@@ -14,7 +14,6 @@ use super::heartbeats::{BrokerControlState, BrokerIdAndEpoch, HeartbeatReport};
 use crate::partitions::elections::{BrokerChange, registration_change};
 use crate::runtime::context::ControllerContext;
 use crate::state::{ControllerEffect, ControllerResult, ControllerState, Inputs};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::ConfigResource;
 use kavka_concepts::feature_table::VersionRange;
 use kavka_concepts::ids::uuid_text;
@@ -164,7 +163,7 @@ impl ControllerState {
         if directories.iter().any(|id| directory_id::is_reserved(*id)) {
             return invalid("Reserved directory ID in request".to_owned());
         }
-        if directories.iter().collect_by_insert::<BTreeSet<_>>().len() != directories.len() {
+        if directories.iter().collect::<BTreeSet<_>>().len() != directories.len() {
             return invalid("Duplicate directory ID in request".to_owned());
         }
         let mut owners: HashMap<Uuid, &BrokerRegistration> = HashMap::new();
@@ -309,9 +308,9 @@ impl ControllerState {
         if let Some(cordoned) = &request.cordoned_log_dirs
             && version.is_cordoned_log_dirs_supported()
         {
-            let new: BTreeSet<&Uuid> = cordoned.iter().collect_by_insert();
+            let new: BTreeSet<&Uuid> = cordoned.iter().collect();
             let known = broker.cordoned_directories.as_ref();
-            let is_known = known.is_some_and(|known| known.iter().collect_by_insert::<BTreeSet<_>>() == new);
+            let is_known = known.is_some_and(|known| known.iter().collect::<BTreeSet<_>>() == new);
             if !is_known {
                 let mut record = registration_change(broker);
                 record.cordoned_log_dirs = Some(cordoned.clone());

@@ -18,7 +18,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kavka_collections::stable_sort::StableSort;
 use kavka_io::clock::MonotonicMs;
 
 pub(crate) type BrokerIdAndEpoch = (i32, i64);
@@ -217,7 +216,7 @@ impl Heartbeats {
                 dead.push((session.last_contact_ms, *broker, death));
             }
         }
-        dead.stable_sort_by_key(|(last_contact_ms, ..)| *last_contact_ms);
+        dead.sort_by_key(|(last_contact_ms, ..)| *last_contact_ms);
         dead.into_iter().map(|(_, broker, death)| (broker, death))
     }
 

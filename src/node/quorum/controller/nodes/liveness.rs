@@ -38,7 +38,6 @@ use crate::runtime::service::{ControllerService, ControllerStatus};
 use crate::runtime::worker::ControllerEvent;
 use crate::state::ControllerResult;
 use kavka_client::{Address, Backoff, Connector, Probe};
-use kavka_collections::stable_sort::StableSort;
 use kavka_config::KafkaConfig;
 use kavka_metadata::lifecycle::incarnation;
 use kavka_metadata::{BrokerRegistration, MetadataImage};
@@ -169,7 +168,7 @@ impl Liveness {
         let others = brokers.filter(|broker| !broker.fenced && broker.id != suspect);
         let mut others: Vec<_> = others.map(|broker| (broker.id, broker.epoch)).collect();
         // Connected brokers come first, because `false` sorts before `true`.
-        others.stable_sort_by_key(|key| status.disconnected_brokers.contains(key));
+        others.sort_by_key(|key| status.disconnected_brokers.contains(key));
         let of_brokers = others
             .into_iter()
             .filter_map(|key| self.addresses_of(key).into_iter().next());

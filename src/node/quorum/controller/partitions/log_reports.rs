@@ -18,7 +18,6 @@ use super::elections::{BrokerChange, PartitionRef};
 use super::log_comparison::best_logs;
 use crate::nodes::heartbeats::BrokerIdAndEpoch;
 use crate::state::{ControllerState, MAX_RECORDS_PER_BATCH};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_io::switches::{Rule, is_off};
 use kavka_metadata::MetadataImage;
 use kavka_metadata::lifecycle::log_report::LogReport;
@@ -184,7 +183,7 @@ impl ControllerState {
                 MetadataRecord::ClearElr(record) => Some(record.topic_name.as_str()),
                 _ => None,
             })
-            .collect_by_insert();
+            .collect();
         if cleared.is_empty() {
             return Vec::new();
         }

@@ -18,7 +18,6 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::log_reports::LogVerdict;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::metadata_version::MetadataVersion;
 use kavka_metadata::partition::{
     LeaderRecoveryState, NO_LEADER, NO_LEADER_CHANGE, NO_RECOVERY_STATE_CHANGE, PartitionRegistration,
@@ -268,7 +267,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             .iter()
             .chain(&self.partition.isr)
             .copied()
-            .collect_by_insert();
+            .collect();
         self.target_elr = candidates
             .into_iter()
             .filter(|id| !self.target_isr.contains(id) && !self.unclean_shutdown_replicas.contains(id))

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use indexmap::IndexMap;
 
 use crate::state::{ControllerResult, ControllerState, check_batch_size};
-use kavka_collections::stable_sort::StableSort;
 use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -48,7 +47,7 @@ impl ControllerState {
         // Kafka lists deletions, then upsertions, then errors, each in the order of a Java hash map.
         let mut changes: Vec<_> = by_user.into_iter().collect();
         sort_as_java_hash_map(&mut changes, |(name, _)| name.as_str());
-        changes.stable_sort_by_key(|(_, change)| {
+        changes.sort_by_key(|(_, change)| {
             let is_upsertion = matches!(change, Ok(MetadataRecord::UserScramCredential(_)));
             // `false` sorts first.
             (change.is_err(), is_upsertion)

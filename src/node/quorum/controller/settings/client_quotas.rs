@@ -9,7 +9,6 @@ use indexmap::IndexMap;
 
 use crate::state::{ControllerResult, ControllerState, check_batch_size};
 use crate::topic_admin::topics::text;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::client_quotas::{
     CLIENT_ID, CONNECTION_CREATION_RATE, CONSUMER_BYTE_RATE, CONTROLLER_MUTATION_RATE, ClientQuotaEntity, IP,
     PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, USER,
@@ -46,7 +45,7 @@ impl ControllerState {
             let operations = entry.ops.iter();
             let changes: BTreeMap<&str, Option<f64>> = operations
                 .map(|change| (change.key.as_str(), (!change.remove).then_some(change.value)))
-                .collect_by_insert();
+                .collect();
             let repeats_key = changes.len() < entry.ops.len();
             // As in Kafka, an entity that is named twice gets an error, but its first entry takes effect.
             let repeats_entity = outcomes.contains_key(&entity);

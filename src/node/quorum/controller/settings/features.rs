@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, HashMap};
 
 use crate::state::{ControllerResult, ControllerState, Inputs};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::feature_table::{Feature, SUPPORTED_FEATURES, VersionRange};
 use kavka_concepts::metadata_version::{ELIGIBLE_LEADER_REPLICAS_VERSION, KRAFT_VERSION, MetadataVersion};
 use kavka_concepts::{ConfigResource, ConfigResourceType};
@@ -80,7 +79,7 @@ impl ControllerState {
         let proposed: BTreeMap<&str, i16> = updates
             .iter()
             .map(|update| (update.feature, update.level))
-            .collect_by_insert();
+            .collect();
         let mut records = Vec::new();
         for update in updates {
             match self.update_feature(

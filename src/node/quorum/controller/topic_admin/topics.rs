@@ -12,7 +12,6 @@ use crate::runtime::context::ControllerContext;
 use crate::settings::protection::protected_topics;
 use crate::settings::topic_rules::RuleCheck;
 use crate::state::{ControllerResult, ControllerState, Inputs, check_batch_size};
-use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::placement::{self, UsableBroker};
 use kavka_concepts::{ConfigResourceType, ControllerRandom, topic_name};
 use kavka_config::KafkaConfig;
@@ -250,7 +249,7 @@ impl ControllerState {
         let mut described = describe::topic_configs(self.effective_config(), overrides)
             .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
         tier_metadata::hide_ignored_default(topic, &mut described);
-        described.stable_sort_by(|left, right| left.name.cmp(&right.name));
+        described.sort_by(|left, right| left.name.cmp(&right.name));
         let shape = |entry: DescribedConfig| {
             let mut out = CreatableTopicConfigs::default();
             out.name = text(entry.name);
@@ -815,7 +814,7 @@ fn creation_configs(
         .configs
         .iter()
         .filter_map(|config| Some((config.name.to_string(), config.value.as_ref()?.to_string())))
-        .collect_by_insert();
+        .collect();
     // Java counts the length in UTF-16 units.
     let is_too_long = |value: &String| value.encode_utf16().count() > i16::MAX as usize;
     if configs.values().any(is_too_long) {

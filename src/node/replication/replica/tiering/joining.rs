@@ -11,7 +11,6 @@ use super::asking::OtherReplica;
 use super::metrics::TierMeter;
 use super::{Job, NO_CATALOG, TierError, Tiering, warn_of_failure};
 use crate::{ClusterLinks, Partition, ReplicaError, ReplicaManager};
-use kavka_collections::stable_sort::StableSort;
 use kavka_log::producer_state::snapshot::encode_snapshot;
 use kavka_log::{LocalBeginning, UnifiedLog};
 use kavka_protocol::special_timestamps::{EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD};
@@ -195,7 +194,7 @@ fn best_first<'a>(
     segments: impl Iterator<Item = &'a Arc<RemoteSegment>>,
 ) -> Vec<Arc<RemoteSegment>> {
     let mut segments = Vec::from_iter(segments.cloned());
-    segments.stable_sort_by_key(|segment| (remote.is_retired(segment), segment.offsets.end));
+    segments.sort_by_key(|segment| (remote.is_retired(segment), segment.offsets.end));
     segments
 }
 

@@ -15,7 +15,6 @@ use super::{NO_CATALOG, TierError, Tiering, warn_of_failure};
 use crate::partition::ReadLimits;
 use crate::{OffsetResult, OffsetSpec, PartitionKey};
 use kavka_buckets::StoreError;
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::node_report::StoreRequest;
 use kavka_io::disk::FileSlice;
 use kavka_log::leader_epoch_cache::EpochEntry;
@@ -343,7 +342,7 @@ impl RemotePart<'_> {
             pieces.retain(|piece| piece.segment.max_timestamp_ms >= least);
         }
         if wanted.is_none() {
-            pieces.stable_sort_by_key(|piece| std::cmp::Reverse(piece.segment.max_timestamp_ms));
+            pieces.sort_by_key(|piece| std::cmp::Reverse(piece.segment.max_timestamp_ms));
         }
         for piece in pieces {
             let timestamp = wanted.unwrap_or(piece.segment.max_timestamp_ms);

@@ -21,7 +21,6 @@ use super::{
     switching_off, warn_of_failure,
 };
 use crate::{Partition, PartitionKey, ReplicaError, ReplicaManager};
-use kavka_collections::stable_sort::StableSort;
 use kavka_config::tiering::TierPolicy;
 use kavka_log::{LogError, LogOutline, UnifiedLog};
 use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
@@ -144,7 +143,7 @@ impl Rounds<'_> {
     /// Once a visit has timed out, the other visits in that directory wait for the next call.
     async fn visit_partitions(&mut self, is_regular: bool) {
         let mut partitions = self.manager.online_partitions();
-        partitions.stable_sort_by_key(|partition| partition.id().key());
+        partitions.sort_by_key(|partition| partition.id().key());
         let (before, mut stalled_dirs) = (std::mem::take(&mut self.seen), Vec::new());
         let (has_catalog, no_segments) = (self.tiering.has_catalog(), Arc::<RemoteLog>::default());
         for partition in partitions {

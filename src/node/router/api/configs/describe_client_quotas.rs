@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use crate::{ErrorResponse, Reply, RequestContext};
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::client_quotas::{CLIENT_ID, ClientQuotaEntity, IP, USER};
 use kavka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kavka_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
@@ -25,7 +24,7 @@ pub async fn handle(
     let image = context.broker.metadata.image();
     let all = image.client_quotas.by_entity.iter();
     let mut found: Vec<_> = all.filter(|(entity, _)| is_match(&request, entity)).collect();
-    found.stable_sort_by_key(|(entity, _)| *entity);
+    found.sort_by_key(|(entity, _)| *entity);
     let entries = found.into_iter().map(|(entity, values)| entry(entity, values));
     Ok(DescribeClientQuotasResponse::default()
         .with_entries(Some(entries.collect()))

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 
 use crate::pipeline::forwarding;
 use crate::{ErrorResponse, ListenerScope, Reply, RequestContext};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_config::{KafkaConfig, ListenerSettings};
 use kavka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
 use kavka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
@@ -76,7 +75,7 @@ impl ErrorResponse<AlterUserScramCredentialsRequest> for AlterUserScramCredentia
         let deleted = request.deletions.iter().map(|deletion| &deletion.name);
         let users: BTreeSet<_> = deleted
             .chain(request.upsertions.iter().map(|upsertion| &upsertion.name))
-            .collect_by_insert();
+            .collect();
         let failed = AlterUserScramCredentialsResult::default()
             .with_error_code(error.code.code())
             .with_error_message(error.message.clone().map(Into::into));

@@ -14,7 +14,6 @@ use uuid::Uuid;
 use super::auto_topic_creation;
 use super::cluster_view::{BrokerNode, ClusterView, broker_ids};
 use crate::{ErrorResponse, Reply, RequestContext};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::topic_name;
 use kavka_metadata::TopicImage;
 use kavka_metadata::partition::PartitionRegistration;
@@ -189,7 +188,7 @@ impl Wanted {
             .iter()
             .map(|topic| topic.topic_id)
             .filter(|id| !id.is_nil())
-            .collect_by_insert();
+            .collect();
         if !ids.is_empty() {
             return Ok(Self::Ids(ids));
         }

@@ -13,7 +13,6 @@ use indexmap::{IndexMap, IndexSet};
 
 use crate::topics::cut_off;
 use crate::{ErrorResponse, Reply, RequestContext};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_coordinator::futures::join_all;
 use kavka_coordinator::transaction::{Transaction, TransactionVersion};
@@ -99,7 +98,7 @@ async fn add(
             refusal(topic, partition).unwrap_or(ErrorCode::OperationNotAttempted)
         }));
     }
-    let partitions: BTreeSet<TopicPartition> = partitions_of(&requested.topics).collect_by_insert();
+    let partitions: BTreeSet<TopicPartition> = partitions_of(&requested.topics).collect();
     let (producer_id, epoch) = (requested.producer_id.0, requested.producer_epoch);
     let transaction = Transaction::new(&requested.transactional_id, producer_id, epoch);
     let coordinator = &context.broker.transaction_coordinator;

@@ -11,7 +11,6 @@ use crate::view::table::{Key, TableColumn, sort_keys};
 use crate::view::{Tone, forms, text, widgets};
 use crate::visit::Visit;
 use kavka_cluster_client::admin::acls::ALL_ACLS;
-use kavka_collections::stable_sort::StableSort;
 use kavka_protocol::ErrorCode;
 use kavka_security::acl::AclOperation::{Alter, Describe};
 use kavka_security::acl::{AccessControlEntry, AclFilter, codes};
@@ -55,7 +54,7 @@ fn table(visit: &Visit, mut acls: Vec<AccessControlEntry>) -> Html {
             .iter()
             .any(|field| listing.matches(field))
     });
-    acls.stable_sort_by(|a, b| a.principal.cmp(&b.principal));
+    acls.sort_by(|a, b| a.principal.cmp(&b.principal));
     let columns = [
         TableColumn::text("Principal"),
         TableColumn::text("Permission"),

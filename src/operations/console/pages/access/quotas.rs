@@ -17,7 +17,6 @@ use crate::view::table::{Key, TableColumn, sort_keys};
 use crate::view::{Tone, forms, text, widgets};
 use crate::visit::Visit;
 use kavka_cluster_client::admin::quotas::{EntityQuotas, QuotaMatch};
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::client_quotas::{
     CLIENT_ID, CONNECTION_CREATION_RATE, CONSUMER_BYTE_RATE, CONTROLLER_MUTATION_RATE, ClientQuotaEntity, IP,
     PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, USER,
@@ -156,7 +155,7 @@ pub(super) async fn list(visit: &Visit) -> ConsoleResult {
     };
     let list = try_join_all(ENTITY_TYPES.map(ask)).await.map(|mut lists| {
         for list in &mut lists {
-            list.stable_sort_by(|a, b| a.entity.cmp(&b.entity));
+            list.sort_by(|a, b| a.entity.cmp(&b.entity));
         }
         table(visit, lists.concat())
     });

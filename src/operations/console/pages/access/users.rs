@@ -16,7 +16,6 @@ use crate::visit::Visit;
 use kavka_cluster_client::ClusterError;
 use kavka_cluster_client::admin::quotas::{EntityQuotas, QuotaMatch};
 use kavka_cluster_client::admin::scram::ScramUser;
-use kavka_collections::stable_sort::StableSort;
 use kavka_security::acl::AclOperation::{Describe, DescribeConfigs};
 use kavka_security::sasl::scram::ScramMechanism;
 
@@ -76,7 +75,7 @@ fn table(visit: &Visit, mut users: Vec<ScramUser>, quotas: &[EntityQuotas]) -> H
     let with_quotas = HashSet::<&str>::from_iter(names);
     let listing = Listing::of(&visit.here, &visit.query);
     users.retain(|user| matches_user(&listing, &user.name));
-    users.stable_sort_by(|a, b| a.name.cmp(&b.name));
+    users.sort_by(|a, b| a.name.cmp(&b.name));
     let mut rows = Vec::new();
     for user in &users {
         match &user.credentials {

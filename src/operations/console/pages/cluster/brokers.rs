@@ -12,7 +12,6 @@ use crate::view::table::{TableColumn, sort_keys};
 use crate::view::{Page, Tone, text, widgets};
 use crate::visit::Visit;
 use kavka_cluster_client::admin::log_dirs::LogDir;
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::ConfigResource;
 use kavka_health::diagnosis::DISK_SHARE_MAX;
 use kavka_health::overview::{Broker, BrokerState, Overview, stored_bytes};
@@ -236,7 +235,7 @@ fn largest_replicas(visit: &Visit, log_dirs: &[LogDir]) -> Html {
     for directory in log_dirs {
         all.extend(directory.replicas.iter().map(|replica| (directory, replica)));
     }
-    all.stable_sort_by_key(|(_, replica)| (std::cmp::Reverse(replica.size_bytes), &replica.partition));
+    all.sort_by_key(|(_, replica)| (std::cmp::Reverse(replica.size_bytes), &replica.partition));
     let has_failed_directory = log_dirs.iter().any(|directory| directory.error.is_some());
     if all.is_empty() && !has_failed_directory {
         let advice = html! {

@@ -21,7 +21,6 @@ use crate::view::table::{Key, TableColumn, sort_keys};
 use crate::view::{Section, Tone, text, widgets};
 use crate::visit::Visit;
 use kavka_cluster_client::admin::configs::ConfigEntry;
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::self_healing::JOURNAL;
 use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::describe::ConfigSource;
@@ -74,7 +73,7 @@ pub(super) async fn list(visit: &Visit, resource: &ConfigResource, prefixes: &[&
         prefixes.is_empty() || has_prefix || entry.config_source == ConfigSource::GroupConfig as i8
     };
     entries.retain(|entry| listing.matches(&entry.name) && is_wanted(entry));
-    entries.stable_sort_by(|a, b| (rank(a), &a.name).cmp(&(rank(b), &b.name)));
+    entries.sort_by(|a, b| (rank(a), &a.name).cmp(&(rank(b), &b.name)));
     let row = |entry: &ConfigEntry| row(visit, resource, entry);
     let columns = [
         TableColumn::text("Config"),

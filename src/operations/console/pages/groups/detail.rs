@@ -20,7 +20,6 @@ use crate::view::{Page, Tone, text, widgets};
 use crate::visit::Visit;
 use kavka_cluster_client::admin::group_members::{GroupMember, is_consumer_protocol};
 use kavka_cluster_client::admin::lag::GroupLag;
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_health::groups::pace::Pace;
 use kavka_health::groups::{Backlogs, Progress, held_back};
@@ -204,7 +203,7 @@ fn sample_and_draw_lag(visit: &Visit, group: &GroupLag) -> Html {
 pub(super) async fn members(visit: &Visit) -> ConsoleResult {
     let group = reading::named(visit).await?;
     let mut all = Vec::from_iter(group.members());
-    all.stable_sort_by_key(|member| (&member.client_id, &member.member_id));
+    all.sort_by_key(|member| (&member.client_id, &member.member_id));
     let columns = [
         TableColumn::text("Client id"),
         TableColumn::text("Host"),

@@ -9,7 +9,6 @@ use crate::view::text;
 use kavka_cluster_client::admin::group_members::{GroupDescription, GroupMember};
 use kavka_cluster_client::admin::lag::{Commit, GroupLag};
 use kavka_cluster_client::{ByPartition, ClusterResult};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_security::acl::AclOperation::Describe;
 use kavka_tools::groups::{Kind, is_inactive};
@@ -54,7 +53,7 @@ impl Group {
     pub(super) fn partitions(&self) -> BTreeSet<&TopicPartition> {
         let assigned = self.members().iter().flat_map(|member| &member.assignment);
         let with_offset = self.read_positions().map(|(partition, _)| partition);
-        with_offset.chain(assigned).collect_by_insert()
+        with_offset.chain(assigned).collect()
     }
 
     /// There are none if the request for the positions has failed.

@@ -15,7 +15,6 @@ use crate::view::{Tone, text, widgets};
 use crate::visit::Visit;
 use kavka_cluster_client::Node;
 use kavka_cluster_client::admin::group_members::GroupMember;
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::in_flight::{FlightState, RangeInFlight, member_digest};
 use kavka_shell::units::listed;
 use kavka_tools::groups::Kind;
@@ -81,7 +80,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     }
     let mut flights = Flights::of(visit, &group).await?;
     let ranges = &mut flights.ranges;
-    ranges.stable_sort_by(|a, b| {
+    ranges.sort_by(|a, b| {
         (&a.topic, a.partition, a.first_offset).cmp(&(&b.topic, b.partition, b.first_offset))
     });
     let shown = ranges

@@ -18,7 +18,6 @@ use crate::visit::Visit;
 use kavka_cluster_client::admin::group_members::is_consumer_protocol;
 use kavka_cluster_client::admin::groups::ListedGroup;
 use kavka_cluster_client::admin::lag::GroupLag;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_health::groups::Progress;
 use kavka_tools::groups::Kind;
 
@@ -76,7 +75,7 @@ fn state_filter(chosen: Option<&str>) -> Html {
         .iter()
         .flat_map(|kind| kind.states())
         .copied()
-        .collect_by_insert();
+        .collect();
     let mut options = vec![("", "Any state")];
     options.extend(states.into_iter().map(|state| (state, state)));
     html! { label.check { "State" (forms::select("state", &options, chosen)) } }
@@ -114,7 +113,7 @@ async fn summaries(visit: &Visit, listed: &[ListedGroup]) -> Vec<Summary> {
     let progress = measured.progress(visit).await;
     let mut by_id = BTreeMap::new();
     for ((lag, partitions), progress) in measured.lags.into_iter().zip(measured.partitions).zip(progress) {
-        let topics: BTreeSet<_> = partitions.iter().map(|it| &*it.topic).collect_by_insert();
+        let topics: BTreeSet<_> = partitions.iter().map(|it| &*it.topic).collect();
         let topics = topics.into_iter().map(str::to_owned).collect();
         by_id.insert(
             lag.group_id.clone(),

@@ -16,7 +16,6 @@ use kavka_cluster_client::admin::lag::GroupLag;
 use kavka_cluster_client::{
     ByGroup, ByPartition, Cluster, ClusterError, ClusterResult, Metadata, take_group,
 };
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_health::groups::{Backlogs, Progress};
 use kavka_protocol::ErrorCode;
@@ -145,7 +144,7 @@ impl Measured {
             .iter()
             .flat_map(|group| group.topics())
             .filter(|it| counts(it));
-        let topics: BTreeSet<_> = topics.collect_by_insert();
+        let topics: BTreeSet<_> = topics.collect();
         let metadata = cluster.metadata(Some(&Vec::from_iter(topics))).await;
         let (lacks_metadata, metadata) = (metadata.is_err(), metadata.unwrap_or_default());
         let mut unmeasured = Vec::new();

@@ -16,7 +16,6 @@ use crate::visit::Visit;
 use kavka_balance::layout::{Drain, Layout};
 use kavka_balance::planner::{self, Change, Goal, Load, Move, Place, Plan, Wishes};
 use kavka_balance::{MIN_DIFFERENCE_BYTES, report, survey};
-use kavka_collections::stable_sort::StableSort;
 use kavka_health::healing::Healing;
 use kavka_security::acl::AclOperation::{Describe, DescribeConfigs};
 use kavka_shell::ToolError;
@@ -247,7 +246,7 @@ fn moves(visit: &Visit, plan: &Plan) -> Html {
     let mut all: Vec<(&Change, Option<&Move>)> = report::moves(plan)
         .map(|(change, step)| (change, Some(step)))
         .collect();
-    all.stable_sort_by_key(|(change, _)| std::cmp::Reverse(change.bytes));
+    all.sort_by_key(|(change, _)| std::cmp::Reverse(change.bytes));
     all.extend(report::reorders(plan).map(|change| (change, None)));
     let place = |place: &Place| {
         html! {

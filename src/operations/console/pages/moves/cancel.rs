@@ -14,7 +14,6 @@ use crate::view::{Page, Tone, forms, text, widgets};
 use crate::visit::Visit;
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::admin::reassignments::Reassignment;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_security::acl::AclOperation::{Alter, Describe};
 
@@ -179,10 +178,7 @@ pub(super) async fn cancel(visit: &Visit) -> ConsoleResult {
     take_out_lossy(&metadata, &mut running);
     let warning = about_leaders(&metadata, &running);
     // A target of `None` cancels.
-    let targets: BTreeMap<_, _> = running
-        .into_keys()
-        .map(|partition| (partition, None))
-        .collect_by_insert();
+    let targets: BTreeMap<_, _> = running.into_keys().map(|partition| (partition, None)).collect();
     if targets.is_empty() {
         return Err(Problem::invalid(
             "These moves have ended or changed since, so none was cancelled.",

@@ -20,7 +20,6 @@ use std::ops::Range;
 
 use super::row::{Cut, Row};
 use kavka_cluster_client::consumer::{ConsumerRecord, Slice, SliceReading};
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_tools::records::{Decoder, INFLATED_BATCH_MAX, Query, Undecided, unread_batch};
 
@@ -251,7 +250,7 @@ impl Search {
     pub(super) fn next_fetches(&self, count_max: usize) -> Vec<LaneFetch> {
         let lanes = self.lanes.iter().enumerate();
         let mut open = Vec::from_iter(lanes.filter(|(_, lane)| lane.is_open() && !self.is_beyond_page(lane)));
-        open.stable_sort_by_key(|(_, lane)| lane.seen_rank);
+        open.sort_by_key(|(_, lane)| lane.seen_rank);
         let mut fetches = Vec::new();
         let mut round_bytes = 0_usize;
         for (index, lane) in open.into_iter().take(count_max) {

@@ -17,7 +17,6 @@ use crate::view::table::{Table, TableColumn, sort_keys};
 use crate::view::{Tone, text, widgets};
 use crate::visit::Visit;
 use kavka_cluster_client::admin::lag::GroupLag;
-use kavka_collections::stable_sort::StableSort;
 use kavka_health::groups::Progress;
 
 const GROUPS_AT_ONCE: usize = 500;
@@ -88,7 +87,7 @@ impl Readers {
         }
         readers
             .found
-            .stable_sort_by_key(|it| (std::cmp::Reverse(it.lag.lag), it.id.clone()));
+            .sort_by_key(|it| (std::cmp::Reverse(it.lag.lag), it.id.clone()));
         Ok(readers)
     }
 

@@ -13,7 +13,6 @@ use crate::view::{Page, text, widgets};
 use crate::visit::Visit;
 use kavka_cluster_client::admin::transactions::{DescribedTransaction, ProducerState, is_unfinished};
 use kavka_cluster_client::{ClusterError, Node};
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_health::diagnosis::PATIENCE_MS;
 use kavka_protocol::ErrorCode;
@@ -150,7 +149,7 @@ async fn open_parts(
 
 async fn table(visit: &Visit, transaction: &DescribedTransaction) -> Html {
     let mut partitions = transaction.partitions.clone();
-    partitions.stable_sort();
+    partitions.sort();
     let columns = [
         TableColumn::text("Topic"),
         TableColumn::number("Partition"),

@@ -9,7 +9,6 @@ use crate::view::table::{Key, TableColumn, sort_keys};
 use crate::view::{Tone, text, widgets};
 use crate::visit::Visit;
 use kavka_cluster_client::{ClusterResult, Metadata, Node};
-use kavka_collections::stable_sort::StableSort;
 use kavka_health::diagnosis::PATIENCE_MS;
 use kavka_health::open_transactions;
 use kavka_health::overview::{OpenTransaction, TransactionOwner};
@@ -41,7 +40,7 @@ pub(super) async fn of(visit: &Visit, brokers: &[Node], metadata: &ClusterResult
         _ => None,
     });
     open.retain(may_hang);
-    open.stable_sort_by(|a, b| a.partition.cmp(&b.partition));
+    open.sort_by(|a, b| a.partition.cmp(&b.partition));
     let mut without_report = Vec::new();
     for (broker, report) in &reports {
         if !matches!(report, Ok(Some(_))) {

@@ -15,7 +15,6 @@ use crate::view::{Page, Tone, text, widgets};
 use crate::visit::Visit;
 use kavka_cluster_client::Node;
 use kavka_cluster_client::admin::transactions::{DescribedTransaction, ListedTransaction, is_unfinished};
-use kavka_collections::stable_sort::StableSort;
 use kavka_protocol::internal_topics::TRANSACTION_STATE_TOPIC;
 
 struct Row<'a> {
@@ -51,9 +50,9 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         }
     }
     rows.retain(|row| listing.matches(&row.listed.transactional_id));
-    rows.stable_sort_by(|a, b| a.listed.transactional_id.cmp(&b.listed.transactional_id));
+    rows.sort_by(|a, b| a.listed.transactional_id.cmp(&b.listed.transactional_id));
     // Unfinished transactions come first. The sort is stable, so both kinds stay in the order of their ids.
-    rows.stable_sort_by_key(|row| !is_unfinished(&row.listed.state));
+    rows.sort_by_key(|row| !is_unfinished(&row.listed.state));
     let list = html! {
         (hanging.card)
         @for (id, problem) in &failures {

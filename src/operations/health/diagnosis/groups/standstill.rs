@@ -10,7 +10,6 @@ use crate::diagnosis::wording::{flag, listed, name, named, span};
 use crate::groups::{BEHIND_MS, Backlog};
 use crate::overview::TransactionOwner;
 use kavka_cluster_client::admin::lag::GroupLag;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_shell::units::bytes;
@@ -125,11 +124,7 @@ fn stuck(case: &Case<'_>, group: &GroupLag, backlogs: &[Backlog]) -> Vec<Finding
         return Vec::new();
     }
     // A group keeps its offsets in topics that it no longer reads.
-    let held: BTreeSet<_> = group
-        .members()
-        .iter()
-        .flat_map(|it| &it.assignment)
-        .collect_by_insert();
+    let held: BTreeSet<_> = group.members().iter().flat_map(|it| &it.assignment).collect();
     let is_held = |it: &&Backlog| held.contains(&it.position.partition);
     let doubtful = backlogs
         .iter()

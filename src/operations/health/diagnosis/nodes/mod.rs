@@ -23,7 +23,6 @@ use super::moves::cancellation;
 use super::wording::{flag, listed, named, span};
 use crate::overview::{Broker, BrokerState, Part, Trouble, Voter};
 use kavka_cluster_client::admin::replica_sets::ReplicaSet;
-use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::ids::uuid_text;
 use kavka_concepts::node_report::TroubleKind;
 use kavka_concepts::self_healing::HealingPurpose;
@@ -55,7 +54,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     findings.extend(maintenance::findings(case));
     // A new machine is the best way, unless it gives up a last copy.
     for finding in &mut findings {
-        finding.advice.stable_sort_by_key(|step| step.loses_records);
+        finding.advice.sort_by_key(|step| step.loses_records);
     }
     findings
 }

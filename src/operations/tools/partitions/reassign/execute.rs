@@ -16,7 +16,6 @@ use super::{placement, plural, refusal};
 use crate::partitions::as_java_set;
 use kavka_cluster_client::admin::reassignments::MoveConditions;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_shell::java_style::{joined, sort_by_partition_hash};
@@ -162,20 +161,13 @@ pub(super) async fn cancel(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolR
 
 /// Cancels the reassignments of the plan's partitions that are under way, and returns those partitions.
 async fn cancel_reassignments(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolResult<Targets> {
-    let planned: BTreeSet<&TopicPartition> = plan
-        .entries
-        .iter()
-        .map(|(partition, _)| partition)
-        .collect_by_insert();
+    let planned: BTreeSet<&TopicPartition> = plan.entries.iter().map(|(partition, _)| partition).collect();
     let mut under_way = cluster.list_reassignments().await?;
     under_way.retain(|partition, reassignment| {
         let is_moving = !reassignment.adding.is_empty() || !reassignment.removing.is_empty();
         planned.contains(partition) && is_moving
     });
-    let targets: Targets = under_way
-        .into_keys()
-        .map(|partition| (partition, None))
-        .collect_by_insert();
+    let targets: Targets = under_way.into_keys().map(|partition| (partition, None)).collect();
     if targets.is_empty() {
         say!(call, "None of the specified partition reassignments are active.");
     } else {

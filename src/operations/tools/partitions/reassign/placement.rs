@@ -8,7 +8,6 @@ use super::plan::{Assignment, LogDirs, Replica};
 use kavka_cluster_client::admin::log_dirs::ReplicaLocation;
 use kavka_cluster_client::admin::reassignments::Reassignment;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Node};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_shell::Call;
@@ -96,7 +95,7 @@ pub(super) async fn log_dirs_of(
     assignment: &Assignment,
     running: &[Node],
 ) -> ClusterResult<LogDirs> {
-    let running: BTreeSet<i32> = running.iter().map(|node| node.id).collect_by_insert();
+    let running: BTreeSet<i32> = running.iter().map(|node| node.id).collect();
     let mut replicas = Vec::new();
     for (partition, brokers) in assignment {
         let brokers = brokers.iter().filter(|id| running.contains(id));

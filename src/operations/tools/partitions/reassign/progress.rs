@@ -9,7 +9,6 @@ use super::{placement, throttles};
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::admin::log_dirs::ReplicaLocation;
 use kavka_cluster_client::admin::reassignments::Reassignment;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_shell::java_style::joined;
@@ -155,7 +154,7 @@ async fn partition_progress(
         .entries
         .iter()
         .map(|(partition, _)| &*partition.topic)
-        .collect_by_insert();
+        .collect();
     let metadata = cluster.metadata(Some(&Vec::from_iter(topics))).await?;
     let mut progress = Vec::new();
     for (partition, target) in plan.assignment() {

@@ -10,8 +10,6 @@
 //!
 //! A member outside both ranges still has the load that it had at `begin`, so nothing is sorted again.
 
-use kavka_collections::stable_sort::StableSort;
-
 #[derive(Default)]
 pub(crate) struct Balancer {
     /// Member indexes, sorted by load and then by index.
@@ -46,8 +44,7 @@ impl Balancer {
     pub fn begin(&mut self, subscribers: &[usize], sizes: &[usize]) -> isize {
         self.members.clear();
         self.members.extend_from_slice(subscribers);
-        self.members
-            .stable_sort_by_key(|member| (sizes[*member], *member));
+        self.members.sort_by_key(|member| (sizes[*member], *member));
         let count = self.members.len();
         let (lowest, highest) = (self.load(0, sizes), self.load(count - 1, sizes));
         // Both ranges begin empty. The first round of each moves its level by one, to `lowest` or `highest`,

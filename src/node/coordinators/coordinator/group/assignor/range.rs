@@ -15,7 +15,6 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::{GroupAssignment, GroupSpec, MemberSpec, TopicPartitions};
-use kavka_collections::stable_sort::StableSort;
 use kavka_protocol::StrBytes;
 
 /// Hands out the partitions of one topic.
@@ -69,14 +68,14 @@ pub fn assign(group: &GroupSpec) -> GroupAssignment {
 
 fn sorted_members(group: &GroupSpec) -> Vec<(&StrBytes, &MemberSpec)> {
     let mut members: Vec<_> = group.members.iter().collect();
-    members.stable_sort_by(|(left_id, left), (right_id, right)| {
-        match (&left.instance_id, &right.instance_id) {
+    members.sort_by(
+        |(left_id, left), (right_id, right)| match (&left.instance_id, &right.instance_id) {
             (Some(left), Some(right)) => compare_as_java(left, right),
             (Some(_), None) => Ordering::Less,
             (None, Some(_)) => Ordering::Greater,
             (None, None) => compare_as_java(left_id, right_id),
-        }
-    });
+        },
+    );
     members
 }
 

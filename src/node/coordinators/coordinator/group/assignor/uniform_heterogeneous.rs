@@ -19,7 +19,6 @@ use uuid::Uuid;
 
 use super::balancer::Balancer;
 use super::{GroupAssignment, GroupSpec, MemberSpec, TopicPartitions, compare_topic_ids};
-use kavka_collections::stable_sort::StableSort;
 use kavka_protocol::StrBytes;
 
 /// Limits the passes over all topics. Two are enough unless subscriptions overlap in unusual ways.
@@ -73,7 +72,7 @@ impl<'a> AssignmentBuilder<'a> {
             }
         }
         let mut topics: Vec<TopicOwners> = topics.into_values().collect();
-        topics.stable_sort_by(compare_topics);
+        topics.sort_by(compare_topics);
         Self {
             sizes: vec![0; members.len()],
             changed: vec![false; members.len()],

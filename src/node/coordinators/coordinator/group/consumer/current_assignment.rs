@@ -20,7 +20,6 @@ use uuid::Uuid;
 
 use super::member::{ConsumerMember, MemberState, PartitionEpochs};
 use crate::group::assignor::TopicPartitions;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_protocol::{ApiError, ErrorCode};
 
 /// The inputs of one step.
@@ -112,11 +111,7 @@ impl Reconciliation<'_> {
     fn classify(&self, member: &ConsumerMember) -> PartitionsByFate {
         let no_partitions = BTreeSet::new();
         let mut fates = PartitionsByFate::default();
-        let topic_ids: BTreeSet<&Uuid> = self
-            .target
-            .keys()
-            .chain(member.assigned.keys())
-            .collect_by_insert();
+        let topic_ids: BTreeSet<&Uuid> = self.target.keys().chain(member.assigned.keys()).collect();
         for topic_id in topic_ids {
             let target = match self.target.get(topic_id) {
                 Some(target) if self.subscribed_topic_ids.contains(topic_id) => target,

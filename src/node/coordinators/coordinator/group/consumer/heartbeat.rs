@@ -22,7 +22,6 @@ use crate::group::assignor::{Assignor, TopicPartitions};
 use crate::group::membership::{GroupMember, JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
 use crate::group::owned;
 use crate::group::shard::groups::MemberClaim;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_protocol::messages::consumer_group_heartbeat_response::{
     Assignment, TopicPartitions as ResponseTopic,
 };
@@ -395,7 +394,7 @@ fn updated_member(
         updated.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }
     if let Some(names) = &request.subscribed_topic_names {
-        let names: BTreeSet<StrBytes> = names.iter().map(|name| owned(&name.0)).collect_by_insert();
+        let names: BTreeSet<StrBytes> = names.iter().map(|name| owned(&name.0)).collect();
         if names != *updated.subscribed_topic_names {
             updated.subscribed_topic_names = Arc::new(names);
         }

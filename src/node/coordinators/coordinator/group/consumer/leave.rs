@@ -11,7 +11,6 @@ use crate::group::membership::deadlines::cancel_deadlines;
 use crate::group::migration::downgrade::may_downgrade_without;
 use crate::group::shard::{GroupOutcome, GroupShard};
 use crate::runtime::OperationContext;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use kavka_protocol::{ApiError, StrBytes};
 use kavka_telemetry::info;
@@ -81,7 +80,7 @@ impl ConsumerOperation<'_> {
             self.remove_member(&member.member_id);
             count_names(&mut remaining, member.regex(), COUNT_OUT);
         }
-        let mut unused: BTreeSet<StrBytes> = group.subscribed_regexes().keys().cloned().collect_by_insert();
+        let mut unused: BTreeSet<StrBytes> = group.subscribed_regexes().keys().cloned().collect();
         unused.retain(|regex| !remaining.contains_key(regex));
         let tombstone = |regex| records::regular_expression_tombstone(group_id, regex);
         self.records.extend(unused.iter().map(tombstone));

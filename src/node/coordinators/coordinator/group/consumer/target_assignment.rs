@@ -11,7 +11,6 @@ use super::member::ConsumerMember;
 use super::{ConsumerOperation, records};
 use crate::group::assignor::{Assignor, GroupAssignment, GroupSpec, MemberSpec, TopicPartitions, TopicSpec};
 use crate::group::membership::assignor_slot::AssignorInput;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::{ApiError, StrBytes};
 
@@ -24,9 +23,7 @@ pub(crate) fn subscribed_topic_ids(
     let resolved = member.regex().and_then(|regex| regexes.get(regex));
     let by_regex = resolved.into_iter().flat_map(|resolved| &resolved.topics);
     let names = member.subscribed_topic_names.iter().chain(by_regex);
-    names
-        .filter_map(|name| image.topics.id_of(name))
-        .collect_by_insert()
+    names.filter_map(|name| image.topics.id_of(name)).collect()
 }
 
 impl AssignorInput for (Assignor, GroupSpec) {

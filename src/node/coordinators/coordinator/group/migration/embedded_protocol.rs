@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::group::assignor::TopicPartitions;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::embedded_protocol::MalformedProtocol;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::records::consumer_protocol::consumer_protocol_assignment::TopicPartition;
@@ -60,7 +59,7 @@ fn by_topic_id<'a>(
     image: &MetadataImage,
 ) -> TopicPartitions {
     let topics = topics.filter_map(|(topic, partitions)| {
-        let partitions: BTreeSet<i32> = partitions.iter().copied().collect_by_insert();
+        let partitions: BTreeSet<i32> = partitions.iter().copied().collect();
         Some((image.topics.id_of(topic)?, partitions))
     });
     topics.collect()

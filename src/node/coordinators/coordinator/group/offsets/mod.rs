@@ -24,7 +24,6 @@ use self::earlier::EarlierOffsets;
 pub(crate) use self::expiry::ExpiryRound;
 pub use self::new_partitions::OwedStarts;
 use super::records::GroupRecord;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_collections::timeline::TimelineMap;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::StrBytes;
@@ -327,7 +326,7 @@ impl OffsetStore {
 
 /// One tombstone for each distinct key, in the order of the keys.
 fn tombstones<'a>(keys: impl Iterator<Item = &'a OffsetKey>) -> Vec<GroupRecord> {
-    let keys: BTreeSet<_> = keys.collect_by_insert();
+    let keys: BTreeSet<_> = keys.collect();
     keys.into_iter().map(GroupRecord::offset_tombstone).collect()
 }
 

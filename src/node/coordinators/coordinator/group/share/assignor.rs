@@ -14,7 +14,6 @@ use uuid::Uuid;
 
 use crate::group::assignor::{GroupAssignment, MemberSpec, TopicPartitions};
 use crate::group::membership::assignor_slot::AssignorInput;
-use kavka_collections::stable_sort::StableSort;
 use kavka_protocol::StrBytes;
 
 pub(crate) const ASSIGNOR_NAME: &str = "simple";
@@ -47,7 +46,7 @@ impl AssignorInput for ShareGroupSpec {
         for (mut subscribers, pool) in self.pools() {
             // `spread` prefers the first members for the partitions that are left over. Those should be the
             // members that have few from other pools.
-            subscribers.stable_sort_by_key(|index| loads[*index]);
+            subscribers.sort_by_key(|index| loads[*index]);
             let (order, ranks) = mixed_order(&pool);
             let previous = subscribers.iter().map(|index| {
                 let positions = positions_in(&pool, &members[*index].assignment);
@@ -101,7 +100,7 @@ fn mixed_order(pool: &[(Uuid, i32)]) -> (Vec<usize>, Vec<usize>) {
         fractions.extend((0..count).map(|index| (index << 32) / count));
     }
     let mut order = Vec::from_iter(0..pool.len());
-    order.stable_sort_by_key(|position| fractions[*position]);
+    order.sort_by_key(|position| fractions[*position]);
     let mut ranks = vec![0; pool.len()];
     for (rank, position) in order.iter().enumerate() {
         ranks[*position] = rank;

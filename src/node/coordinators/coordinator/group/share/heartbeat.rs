@@ -23,7 +23,6 @@ use crate::group::shard::groups::{GroupVariant, wrong_kind};
 use crate::group::shard::{GroupOutcome, GroupShard};
 use crate::group::{NameCounts, count_names, owned};
 use crate::runtime::OperationContext;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::messages::share_group_heartbeat_response::{
     Assignment, TopicPartitions as AssignedTopic,
@@ -257,9 +256,7 @@ impl HeartbeatOperation<'_> {
 
     fn topic_ids_of(&self, member: &ShareMember) -> BTreeSet<Uuid> {
         let names = member.subscribed_topic_names.iter();
-        names
-            .filter_map(|name| self.image.topics.id_of(name))
-            .collect_by_insert()
+        names.filter_map(|name| self.image.topics.id_of(name)).collect()
     }
 
     /// The assignor's input, as if `updated` were in the group already.

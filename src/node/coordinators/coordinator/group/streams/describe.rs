@@ -7,7 +7,6 @@ use super::sticky::ASSIGNOR_NAME;
 use super::tasks::{Task, TaskOffsets, TaskRole, by_subtopology};
 use super::topology::{InternalTopic, StreamsTopology};
 use crate::group::shard::GroupShard;
-use kavka_collections::stable_sort::StableSort;
 use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_protocol::StrBytes;
 use kavka_protocol::messages::streams_group_describe_response::{
@@ -72,7 +71,7 @@ impl GroupShard {
 fn describe_topology(topology: &StreamsTopology, configured: Option<&ConfiguredTopology>) -> Topology {
     let sorted_names = |names: &[StrBytes]| {
         let mut names: Vec<TopicName> = names.iter().cloned().map(TopicName).collect();
-        names.stable_sort();
+        names.sort();
         names
     };
     let sorted_topics = |topics: &[InternalTopic]| {
@@ -81,7 +80,7 @@ fn describe_topology(topology: &StreamsTopology, configured: Option<&ConfiguredT
                 .iter()
                 .map(|topic| describe_internal_topic(topic, configured)),
         );
-        topics.stable_sort_by(|one, other| one.name.cmp(&other.name));
+        topics.sort_by(|one, other| one.name.cmp(&other.name));
         topics
     };
     let subtopologies = topology.subtopologies.iter().map(|(id, subtopology)| {

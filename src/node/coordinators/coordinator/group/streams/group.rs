@@ -15,7 +15,6 @@ use super::partition_counts::ConfiguredTopology;
 use super::tasks::{Task, TaskId, TaskOffsets, TaskRole};
 use super::topology::StreamsTopology;
 use crate::group::membership::{LEAVE_GROUP_STATIC_MEMBER_EPOCH, Membership, MembershipChange};
-use kavka_collections::stable_sort::StableSort;
 use kavka_io::clock::MonotonicMs;
 use kavka_protocol::StrBytes;
 
@@ -221,7 +220,7 @@ impl StreamsGroup {
                 process_id: member.process_id.clone(),
             });
             // The list must not depend on the order of the records.
-            holders.stable_sort();
+            holders.sort();
         }
     }
 

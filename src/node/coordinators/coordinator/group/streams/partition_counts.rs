@@ -14,7 +14,6 @@ use indexmap::IndexMap;
 
 use super::response::StreamsStatus;
 use super::topology::{InternalTopic, StreamsTopology, Subtopology};
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::{ApiError, ErrorCode, StrBytes};
@@ -153,9 +152,7 @@ impl<'a> PartitionCounts<'a> {
 
     fn check_source_topics_exist(&self) -> Result<(), Unfit> {
         let sources = self.all().flat_map(|subtopology| &subtopology.source_topics);
-        let missing: BTreeSet<_> = sources
-            .filter(|topic| self.existing(topic).is_none())
-            .collect_by_insert();
+        let missing: BTreeSet<_> = sources.filter(|topic| self.existing(topic).is_none()).collect();
         if !missing.is_empty() {
             let detail = format!("Source topics {} are missing.", summary(missing.into_iter()));
             return Err(Unfit::Topics(StreamsStatus::MissingSourceTopics, detail));
@@ -224,9 +221,8 @@ impl<'a> PartitionCounts<'a> {
         }
         // The queue has the round and the index of each subtopology to visit. When a sink is decided, its
         // readers are queued: later ones for this round, earlier ones for the next.
-        let mut queue: BTreeSet<(usize, usize)> = (0..self.subtopologies.len())
-            .map(|index| (0, index))
-            .collect_by_insert();
+        let mut queue: BTreeSet<(usize, usize)> =
+            (0..self.subtopologies.len()).map(|index| (0, index)).collect();
         let mut is_done = vec![false; self.subtopologies.len()];
         while let Some((round, index)) = queue.pop_first() {
             if is_done[index] {

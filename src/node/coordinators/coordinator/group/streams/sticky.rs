@@ -18,7 +18,6 @@ use std::sync::Arc;
 
 use super::tasks::{TaskEpochs, TaskId, TaskOffsets, TaskRole, Tasks};
 use crate::group::membership::assignor_slot::AssignorInput;
-use kavka_collections::stable_sort::StableSort;
 use kavka_protocol::StrBytes;
 
 pub(crate) const ASSIGNOR_NAME: &str = "sticky";
@@ -142,7 +141,7 @@ fn placements(spec: &TaskSpec) -> Vec<TaskPlacement> {
             });
         }
     }
-    tasks.stable_sort_by_key(|task| task.id.partition);
+    tasks.sort_by_key(|task| task.id.partition);
     tasks
 }
 
@@ -271,7 +270,7 @@ fn assign_active(tasks: &mut [TaskPlacement], loads: &mut Loads) {
     ] {
         if let Preference::LeastLoaded = preference {
             // The remaining tasks go out one subtopology after another, which spreads each over the members.
-            tasks.stable_sort_by(|one, other| one.id.cmp(&other.id));
+            tasks.sort_by(|one, other| one.id.cmp(&other.id));
         }
         for task in tasks.iter_mut().filter(|task| task.members.is_empty()) {
             let limit = if larger_shares > 0 { share + 1 } else { share };

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use crate::group::owned;
-use kavka_collections::stable_sort::CollectByInsert;
 use kavka_protocol::StrBytes;
 use kavka_protocol::messages::streams_group_heartbeat_request as request;
 use kavka_protocol::records::group::{StreamsGroupTopologyValue, streams_group_topology_value as stored};
@@ -56,7 +55,7 @@ impl StreamsTopology {
         let subtopologies = value.subtopologies.iter();
         let subtopologies: BTreeMap<StrBytes, Subtopology> = subtopologies
             .map(|stored| (owned(&stored.subtopology_id), subtopology_of(stored)))
-            .collect_by_insert();
+            .collect();
         let mut topics = BTreeMap::new();
         for (id, subtopology) in &subtopologies {
             topics.extend(
