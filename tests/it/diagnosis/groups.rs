@@ -167,16 +167,16 @@ fn partition_in_which_a_group_stands_still_is_named_if_a_member_has_it() {
 fn two_applications_with_one_group_id_are_named_until_one_has_left() {
     let node = Node::start(&[("group.initial.rebalance.delay.ms", "0")]);
     let operator = Operator::at(&node).with_flags("--patience 1");
-    topic::create(&mut Client::connect(node.address()), "orders", 2, &[]);
-    let mut consumers = ["billing-1", "shipping-1"].map(|id| {
-        let flags = format!("--topic orders --group shop --command-property client.id={id}");
+    let mut consumers = [("billing-1", "orders"), ("shipping-1", "parcels")].map(|(id, name)| {
+        topic::create(&mut Client::connect(node.address()), name, 2, &[]);
+        let flags = format!("--topic {name} --group shop --command-property client.id={id}");
         let consume = format!(
             "exec timeout 120 kavka console-consumer {flags} {}",
             operator.connection
         );
         operator.command(&consume).spawn().unwrap()
     });
-    let finding = operator.sees("group_id_shared", "each gets only some of the records");
+    let finding = operator.sees("group_id_shared", "makes the other rebalance");
     assert_eq!(finding.exit_code, 0);
     for consumer in &mut consumers {
         operator.shell(&format!("kill {}", consumer.id()));

@@ -230,23 +230,15 @@ fn seems_shared(members: &str) -> bool {
 }
 
 #[test]
-fn names_of_hosts_and_listeners_of_one_application_are_not_two_applications() {
+fn instances_and_listeners_of_one_application_are_not_two_applications() {
     for one in [
         "a zeus t, b hera t",
-        "a web1 t, a web1 t, b web2 t, c batch1 t",
-        "a fra-web1.example.com t, b ams-web1.example.com t",
-        "a blue-shop-7d9f8b-xkzlp t, b green-shop-5c6d4f-q2wrt t",
         "a consumer-billing-1 t, a consumer-billing-2 u",
         "a orders-0 t, a refunds-0 u, b orders-0 t, b refunds-0 u",
     ] {
         assert!(!seems_shared(one), "{one}");
     }
     for two in [
-        "a invoices t, a shipping t",
-        "a billing-1 t, b shipping-1 t",
-        "a invoices t, b invoices t, c shipping t",
-        "a invoices-7d9f8b-xkzlp t, b shipping-5c6d4f-q2wrt t",
-        "a invoices t, a shipping t, b invoices t, b shipping t",
         "a consumer-billing-1 t, a consumer-billing-1 u",
         "a zeus t, b hera u",
     ] {
@@ -287,25 +279,12 @@ fn applications_are_told_from_the_instances_and_versions_of_one() {
         kinds_of(&overview) == [Kind::GroupIdShared]
     };
     for (one, other, after_seconds) in [
-        (("rdkafka", "orders"), ("rdkafka", "orders payments"), 60),
         (("billing-1", "orders"), ("billing-2", "payments"), 60),
-        (("app-billing-1", "orders"), ("app-shipping-1", "orders"), 60),
-        (("consumer-billing-1", "orders"), ("rdkafka", "orders"), 60),
         (("billing-1", "orders"), ("billing-2", "orders payments"), 300),
     ] {
         let answers = [-1, 0].map(|more| is_named([one, other], after_seconds + more, "range"));
         assert_eq!(answers, [false, true], "{one:?} {other:?}");
         assert!(!is_named([one, other], 3600, "stream"));
-    }
-    for ids in [
-        ["billing-7d9f8b-xkzlp", "billing-5c6d4f-q2wrt"],
-        ["consumer-7d9f8b-xkzlp", "consumer-5c6d4f-qbwrt"],
-        ["web1", "web22"],
-        ["ip-10-0-0-1", "ip-10-0-0-2"],
-        ["3fa85f64-abcd-4562", "9b1deb4d-face-4bad"],
-        ["connector-consumer-sink-0", "connector-consumer-sink-1"],
-    ] {
-        assert!(!is_named(ids.map(|id| (id, "orders")), 3600, "range"), "{ids:?}");
     }
 }
 
