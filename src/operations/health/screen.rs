@@ -1,7 +1,6 @@
 //! Shows the findings and the overview of a cluster as text. Pure.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use super::ROWS_MAX;
 use super::diagnosis::{self, Finding};
@@ -70,7 +69,7 @@ fn versions(overview: &Overview) -> String {
         return String::new();
     }
     let parts = nodes.iter().rev().map(|(version, ids)| {
-        let program = version.map_or("Apache Kafka or an older kavka".to_owned(), |it| {
+        let program = version.map_or("Apache Kafka".to_owned(), |it| {
             format!("kavka {}", it.escape_debug())
         });
         let noun = if ids.len() == 1 { "node" } else { "nodes" };
@@ -207,7 +206,7 @@ fn quorum(overview: &Overview) -> Option<Section> {
             false => "follower",
         };
         let last_fetch = match it.last_fetch_ms_ago {
-            Some(ms) if !it.is_leader => format!("{:.1} s ago", ms as f64 / 1000.0),
+            Some(ms) if !it.is_leader => duration(ms) + " ago",
             _ => UNKNOWN.to_owned(),
         };
         [
@@ -299,10 +298,6 @@ fn groups(overview: &Overview) -> Option<Section> {
     Some((heading, table(["GROUP", "STATE", "PARTITIONS", "LAG"], rows)))
 }
 
-fn span(ms: i64) -> String {
-    duration(Duration::from_millis(ms.unsigned_abs()))
-}
-
 fn backups(overview: &Overview) -> Section {
     let all = overview.mirrors.backups();
     let fresh = all.iter().filter(|it| it.state == "fresh").count();
@@ -311,9 +306,9 @@ fn backups(overview: &Overview) -> Section {
             it.url.to_string(),
             it.state.to_owned(),
             it.topics.to_string(),
-            or_unknown(it.complete_ms_ago.map(span)),
-            span(it.max_age_ms),
-            span(it.report_ms_ago) + " ago",
+            or_unknown(it.complete_ms_ago.map(duration)),
+            duration(it.max_age_ms),
+            duration(it.report_ms_ago) + " ago",
         ]
     });
     let names = ["BACKUP", "STATE", "TOPICS", "AGE", "MAX-AGE", "REPORTED"];
@@ -331,8 +326,8 @@ fn mirrors(overview: &Overview) -> Section {
             it.stopped_topics.to_string(),
             it.promoted_topics.to_string(),
             or_unknown(it.lag),
-            or_unknown(it.behind_ms.map(span)),
-            or_unknown(it.checkpoint_ms_ago.map(|ms| span(ms) + " ago")),
+            or_unknown(it.behind_ms.map(duration)),
+            or_unknown(it.checkpoint_ms_ago.map(|ms| duration(ms) + " ago")),
         ]
     });
     let names = [

@@ -462,7 +462,7 @@ impl Mirror {
                  {}.",
                 bytes(total),
                 bytes(rate),
-                duration(time)
+                duration(time.as_millis() as i64)
             )),
         }
         for (name, size) in sizes {

@@ -1,7 +1,6 @@
 //! Reads and writes amounts of bytes, and writes durations and counts. Pure.
 
 use std::fmt::Display;
-use std::time::Duration;
 
 use super::java_style::joined;
 
@@ -38,12 +37,21 @@ pub fn bytes(bytes: u64) -> String {
     text
 }
 
-pub fn duration(duration: Duration) -> String {
-    match duration.as_secs() {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ ..7200 => format!("{} min", seconds / 60),
-        seconds => format!("{} h {} min", seconds / 3600, seconds / 60 % 60),
-    }
+/// Writes `500 ms`, `90 s`, `2.5 h` or `30 days`. Minutes, hours and days are used only from two of them on.
+/// A negative time, which clocks that differ can give, counts as none.
+pub fn duration(milliseconds: i64) -> String {
+    let (unit_ms, unit) = match milliseconds {
+        ..=0 => return "0 s".to_owned(),
+        1..1000 => (1.0, "ms"),
+        1000..120_000 => (1e3, "s"),
+        120_000..7_200_000 => (60e3, "min"),
+        7_200_000..172_800_000 => (3600e3, "h"),
+        _ => (86_400e3, "days"),
+    };
+    let number = milliseconds as f64 / unit_ms;
+    let decimals = usize::from(number < 10.0);
+    let text = format!("{number:.decimals$}");
+    format!("{} {unit}", text.trim_end_matches(".0"))
 }
 
 /// Writes "1 move" or "2 moves".
@@ -73,6 +81,14 @@ mod units_test {
             assert_eq!(parse_bytes(text), None, "{text}");
         }
         assert_eq!([bytes(1023), bytes(3 << 29)], ["1023 B", "1.5 GiB"]);
+    }
+
+    #[test]
+    fn durations_have_a_decimal_only_below_ten() {
+        assert_eq!(
+            [-5, 340, 1500, 9990, 90_400, 9_000_000, 14 * 86_400_000 - 3].map(duration),
+            ["0 s", "340 ms", "1.5 s", "10 s", "90 s", "2.5 h", "14 days"]
+        );
     }
 
     proptest::proptest! {

@@ -504,7 +504,7 @@ fn progress_has_rate_and_time_left_and_names_a_stall_once() {
     // The model copies as fast with a throttle as without, like the first fetches of a broker.
     for (pace, outlook) in [
         (ADAPTIVE, "2.0 GiB/s, 5 s left"),
-        (THROTTLED, "1000 B/s, 2982 h 36 min left"),
+        (THROTTLED, "1000 B/s, 124 days left"),
     ] {
         let model = Model::new();
         model.execute(&model.changes(), pace).unwrap();

@@ -124,7 +124,7 @@ impl Meter {
                 );
                 stalls.push(format!(
                     "{name} has made no progress for {}: {cause}.",
-                    duration(STALL)
+                    duration(STALL.as_millis() as i64)
                 ));
             }
             self.watches.insert(partition.name.clone(), watch);
@@ -191,7 +191,11 @@ impl fmt::Display for Progress {
             bytes(self.bytes_per_second)
         )?;
         match self.left_bytes.checked_div(self.bytes_per_second) {
-            Some(seconds) => write!(formatter, ", {} left", duration(Duration::from_secs(seconds))),
+            Some(seconds) => write!(
+                formatter,
+                ", {} left",
+                duration(seconds.cast_signed().saturating_mul(1000))
+            ),
             None => Ok(()),
         }
     }

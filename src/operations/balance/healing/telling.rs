@@ -1,7 +1,6 @@
 //! Gives the broker the healer's report, and writes what is new in it to the log and the audit trail.
 
 use std::mem::discriminant;
-use std::time::Duration;
 
 use kavka_activity::healing_link::HealingLink;
 use kavka_concepts::activity::changes::{Actor, Change, ChangeOutcome, Deed, ResourceKind};
@@ -92,8 +91,7 @@ fn news(stage: &HealingStage, now_ms: i64) -> String {
     };
     match stage {
         HealingStage::Due { at_ms } => {
-            let left = Duration::from_millis(at_ms.saturating_sub(now_ms).unsigned_abs());
-            format!("begins in {}", duration(left.max(Duration::from_secs(1))))
+            format!("begins in {}", duration(at_ms.saturating_sub(now_ms).max(1000)))
         }
         HealingStage::Waiting { reason } => format!("waits. {reason}"),
         HealingStage::Running { partitions, bytes } => format!("moves {}", amount(partitions, bytes)),

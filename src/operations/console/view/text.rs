@@ -5,7 +5,7 @@ use std::fmt::Display;
 use maud::{Html, html};
 
 use kavka_io::escapes::with_escapes;
-pub(crate) use kavka_shell::units::bytes;
+pub(crate) use kavka_shell::units::{bytes, duration};
 
 /// Stands for a value that is not known.
 pub(crate) fn unknown() -> Html {
@@ -64,18 +64,6 @@ pub(crate) fn amount(amount: f64) -> String {
         &text
     };
     format!("{trimmed}{unit}")
-}
-
-/// Minutes, hours and days are used only from two of them on, so 90 seconds stay `90 s`.
-pub(crate) fn duration(milliseconds: i64) -> String {
-    let of = |size: i64, unit: &str| format!("{} {unit}", amount(milliseconds as f64 / size as f64));
-    match milliseconds {
-        ..1000 => format!("{milliseconds} ms"),
-        1000..120_000 => of(1000, "s"),
-        120_000..7_200_000 => of(60_000, "min"),
-        7_200_000..172_800_000 => of(3_600_000, "h"),
-        _ => of(86_400_000, "days"),
-    }
 }
 
 /// In UTC, so that an address that is shared shows the same to all. A number that is no date stays a number.

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
-use super::wording::{flag, listed, name, span};
+use super::wording::{flag, listed, name};
 use kavka_cluster_client::mirror_state::{
     BackupReport, KEEPING_THE_COPY_COMPLETE, LOSS_SHOWN_MS, RestoreEntry, RestorePhase,
 };
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
 use kavka_shell::time::iso;
+use kavka_shell::units::duration;
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let (all, mut findings) = (&case.overview.mirrors, Vec::new());
@@ -46,14 +47,14 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
 
 fn old_or_failing(case: &Case<'_>, url: &str, report: &BackupReport) -> Option<Finding> {
     let (all, backup) = (&case.overview.mirrors, format!("The backup to {}", name(url)));
-    let (age, limit) = (span(report.age_ms(all.now_ms)), span(report.max_age_ms));
+    let (age, limit) = (duration(report.age_ms(all.now_ms)), duration(report.max_age_ms));
     let mut effect = vec![match report.complete_ms {
         Some(_) => format!("A restore may lack the last {age}, and --max-age is {limit}."),
         None => format!("It has not become complete in {age}, and --max-age is {limit}."),
     }];
     effect.push(format!(
         "It last reported {} ago.",
-        span(all.age_ms(report.at_ms))
+        duration(all.age_ms(report.at_ms))
     ));
     effect.extend(report.holdup.clone());
     for (job, cause) in &report.failures {

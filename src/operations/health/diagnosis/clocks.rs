@@ -2,9 +2,9 @@
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
-use super::wording::span;
 use kavka_concepts::clocks::OUTVOTED_BEYOND_MS;
 use kavka_concepts::node_report::{ClockDoubt, TroubleKind};
+use kavka_shell::units::duration;
 
 const CLOCKS_APART_MAX_MS: i64 = 5000;
 const USE_NTP: &str = "Let all machines take their time from NTP.";
@@ -24,9 +24,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
 
 fn distance(ahead_ms: i64) -> String {
     let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
-    // The delay of a request must not turn 14 days into 13.
-    let seconds = ahead_ms.saturating_abs().saturating_add(500) / 1000;
-    format!("{} {side}", span(seconds * 1000))
+    format!("{} {side}", duration(ahead_ms.saturating_abs()))
 }
 
 fn in_doubt(node: i32, doubt: ClockDoubt) -> Finding {
@@ -47,7 +45,7 @@ fn in_doubt(node: i32, doubt: ClockDoubt) -> Finding {
             let effect = format!(
                 "Retention by the later of the two times is paused. In {} the node believes the jump, unless \
                  most nodes contradict it.",
-                span(left_ms)
+                duration(left_ms)
             );
             Finding::new(Kind::ClockJumped, Level::Advice, title, effect).step(
                 "If the new time is wrong, set the clock before then. After a sleep, nothing is to be done.",
@@ -55,7 +53,7 @@ fn in_doubt(node: i32, doubt: ClockDoubt) -> Finding {
         }
         ClockDoubt::Unconfirmed { left_ms } => {
             let title = format!("Since its start, node {node} has found no majority of clocks that agree.");
-            let effect = format!("{PAUSED} In {} it goes by its own clock.", span(left_ms));
+            let effect = format!("{PAUSED} In {} it goes by its own clock.", duration(left_ms));
             Finding::new(Kind::ClockUnconfirmed, Level::Advice, title, effect)
                 .step("Start the nodes that are down, and let all machines take their time from NTP.")
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use super::finding::{Finding, Kind, Level};
 use super::partitions::harm_beyond;
-use super::wording::{flag, listed, name, named, span};
+use super::wording::{flag, listed, name, named};
 use super::{Case, Reported};
 use crate::large_topics;
 use crate::overview::{Broker, Part, stored_bytes};
@@ -13,7 +13,7 @@ use kavka_cluster_client::admin::log_dirs::LogDir;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::{Shortage, TroubleKind};
 use kavka_concepts::self_healing::HealingPurpose;
-use kavka_shell::units::bytes;
+use kavka_shell::units::{bytes, duration};
 
 /// A disk counts as nearly full when this share of it is used. The balancer keeps disks below it too.
 pub const DISK_SHARE_MAX: f64 = 0.85;
@@ -91,7 +91,7 @@ fn of_report(case: &Case<'_>, reported: &Reported<'_>) -> Option<Finding> {
             let title = format!(
                 "The disk {} of node {id} will be full in {}.",
                 name(path),
-                span(*full_in_ms)
+                duration(*full_in_ms)
             );
             let effect = "That is at its rate of the last minutes. A full disk refuses writes.";
             Finding::new(Kind::DiskFilling, Level::Advice, title, effect).step(

@@ -3,7 +3,8 @@
 
 use serde::Serialize;
 
-use super::wording::{one_line, span};
+use super::wording::one_line;
+use kavka_shell::units::duration;
 
 /// The fields are keys of the JSON of `kavka status`.
 #[derive(Debug, Serialize)]
@@ -219,7 +220,7 @@ impl Finding {
     /// Since when it is so, and what it does to clients.
     pub fn explanation(&self) -> String {
         match self.since_ms_ago {
-            Some(age_ms) => format!("It began {} ago. {}", span(age_ms), self.effect),
+            Some(age_ms) => format!("It began {} ago. {}", duration(age_ms), self.effect),
             None => self.effect.clone(),
         }
     }

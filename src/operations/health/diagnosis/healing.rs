@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
-use super::wording::{listed, named, span};
+use super::wording::{listed, named};
 use crate::healing::Healing;
 use crate::overview::Part;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::self_healing::{HealingMode, HealingPurpose, HealingStage, HealingTask, SELF_HEALING};
-use kavka_shell::units::{bytes, counted};
+use kavka_shell::units::{bytes, counted, duration};
 
 const NOT_HEALED: &str = "Nothing rebuilds the replicas of a dead broker or a failed disk.";
 
@@ -38,7 +38,7 @@ fn course(healing: Healing<'_>, task: &HealingTask) -> String {
     let will = if is_on { "will" } else { "would" };
     match task.stage {
         HealingStage::Due { at_ms } => match at_ms.saturating_sub(healing.now_ms) {
-            left_ms @ 1000.. => format!("Self-healing {will} {aim} in {}.", span(left_ms)),
+            left_ms @ 1000.. => format!("Self-healing {will} {aim} in {}.", duration(left_ms)),
             _ => format!("Self-healing {will} {aim} in a moment."),
         },
         HealingStage::Waiting { .. } if is_on => format!("Self-healing waits to {aim}."),
@@ -116,8 +116,7 @@ fn not_elected(case: &Case<'_>, healing: Healing<'_>) -> Option<Finding> {
             healing.report.mode.name()
         );
         Finding::new(Kind::SelfHealingFails, Level::Advice, title, NOT_HEALED).step(
-            "If a broker has just stopped, ask again. Otherwise run this version of kavka on all brokers and \
-             controllers.",
+            "If a broker has just stopped, ask again. Otherwise run kavka on all brokers and controllers.",
         )
     })
 }
@@ -125,8 +124,7 @@ fn not_elected(case: &Case<'_>, healing: Healing<'_>) -> Option<Finding> {
 fn ignored(case: &Case<'_>) -> Finding {
     let title = format!("{SELF_HEALING} is set, but no broker can heal the cluster.");
     let effect = format!(
-        "{NOT_HEALED} Apache Kafka, an older kavka, a node under Strimzi and one within another program \
-         ignore the setting."
+        "{NOT_HEALED} Apache Kafka, a node under Strimzi and one within another program ignore the setting."
     );
     Finding::new(Kind::SelfHealingFails, Level::Advice, title, effect)
         .step("If that is to stay so, delete the setting from the brokers' files, and from the cluster:")

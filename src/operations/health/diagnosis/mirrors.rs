@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
-use super::wording::{flag, listed, name, span};
+use super::wording::{flag, listed, name};
 use crate::mirrors::{Activity, MirrorSummary, Mirrors};
 use kavka_cluster_client::mirror_state::{
     KEEPING_THE_COPY_COMPLETE, LOSS_SHOWN_MS, Phase, REACHING_THE_SOURCE, Report, STATE_TOPIC,
 };
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
-use kavka_shell::units::counted;
+use kavka_shell::units::{counted, duration};
 
 const PROMOTION_MS_MAX: i64 = 60_000;
 const IF_SOURCE_IS_GONE: &str = "If the source is gone for good, make the topics writable with `kavka mirror promote \
@@ -327,7 +327,7 @@ fn reported(all: &Mirrors, mirror: &MirrorSummary<'_>, report: &Report) -> Vec<F
         if !is_copied || all.marks.get(topic) == Some(&false) {
             continue;
         }
-        let (topic, behind) = (name(topic), span(copy.behind_ms));
+        let (topic, behind) = (name(topic), duration(copy.behind_ms));
         if let Some(obstacle) = &copy.obstacle {
             let step = "Remove that cause, and the copy continues. Each partition needs a leader on both \
                  sides, and here that must be a kavka broker that takes copies.";

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
-use super::wording::{flag, listed, name, span};
+use super::wording::{flag, listed, name};
 use kavka_concepts::node_report::TroubleKind;
+use kavka_shell::units::duration;
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let findings = case.reported().filter_map(|reported| {
@@ -26,7 +27,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         let subject = format!("The certificate {of_issuer}of the listener {listener} of node {id}");
         let left_ms = expires_ms.saturating_sub(reported.now_ms);
         let finding = if left_ms > 0 {
-            let title = format!("{subject} expires in {}.", span(left_ms));
+            let title = format!("{subject} expires in {}.", duration(left_ms));
             let effect = "From then on, nobody can connect there.";
             Finding::new(Kind::CertificateExpires, Level::Advice, title, effect)
         } else {

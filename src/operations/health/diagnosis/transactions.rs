@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
-use super::wording::{flag, listed, name, named, span};
+use super::wording::{flag, listed, name, named};
 use crate::overview::{OpenTransaction, TransactionOwner};
 use kavka_cluster_client::admin::lag::GroupLag;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
+use kavka_shell::units::duration;
 
 /// The groups that read a partition, each with its offset or else the start of the log.
 type Readers<'a> = HashMap<&'a TopicPartition, Vec<(&'a GroupLag, i64)>>;
@@ -176,7 +177,7 @@ fn very_old(
     )
     .step(format!(
         "Let its application commit or abort it. Otherwise its coordinator aborts it when it is {} old.",
-        span(timeout_ms.into())
+        duration(timeout_ms.into())
     ))
     .losing_step("Or abort it now. That discards all its records and offsets, and fences its producer:")
     .command(case.command("transactions", &terminate))

@@ -1,14 +1,12 @@
 //! Puts names that others have chosen into sentences, where they must stay text. Pure.
 
 use std::fmt::Display;
-use std::time::Duration;
 
 pub(super) use kavka_shell::quoting::flag;
 use kavka_shell::quoting::is_plain;
-use kavka_shell::units::{counted, duration};
+use kavka_shell::units::counted;
 
 const NAMES_LISTED_MAX: usize = 5;
-const DAY_MS: i64 = 86_400_000;
 
 /// A name within a sentence. An odd one is quoted, so that it is clear where it ends.
 pub(super) fn name(name: &str) -> String {
@@ -59,11 +57,4 @@ pub(super) fn partitions_are(count: usize) -> String {
         counted(count, "partition"),
         if count == 1 { "is" } else { "are" }
     )
-}
-
-pub(super) fn span(milliseconds: i64) -> String {
-    match milliseconds / DAY_MS {
-        days @ 2.. => format!("{days} days"),
-        _ => duration(Duration::from_millis(milliseconds.max(0).cast_unsigned())),
-    }
 }

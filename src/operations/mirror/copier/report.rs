@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use tokio::time::Instant;
 
@@ -267,8 +266,8 @@ impl Copier<'_> {
             (0, _) if is_behind => "some of which wait".to_owned(),
             (0, _) => "with no lag".to_owned(),
             (lag, gain @ 1..) if is_behind => {
-                let left = Duration::from_secs((lag as f64 / gain as f64 * seconds) as u64);
-                format!("{lag} records behind, about {} to go", duration(left))
+                let left_ms = (lag as f64 / gain as f64 * seconds * 1000.0) as i64;
+                format!("{lag} records behind, about {} to go", duration(left_ms))
             }
             (lag, _) => counted(lag as usize, "record") + " behind",
         };

@@ -377,11 +377,7 @@ impl Mirror {
             self.say(warning_of_duplicates(None));
             return;
         };
-        let ago = |at_ms: i64| {
-            duration(Duration::from_millis(
-                self.clock.now_ms().saturating_sub(at_ms).max(0) as u64,
-            ))
-        };
+        let ago = |at_ms: i64| duration(self.clock.now_ms().saturating_sub(at_ms));
         self.say(format!("The last known lag of the mirror is {} records, as reported {} ago. The source may have taken more.", report.lag, ago(report.at_ms)));
         for name in topics.keys() {
             match (

@@ -30,8 +30,7 @@ pub(super) fn client(call: &Call) -> ToolResult<Cluster> {
 }
 
 pub(super) fn ago(at_ms: i64, now_ms: i64) -> String {
-    let age = Duration::from_millis(now_ms.saturating_sub(at_ms).max(0).unsigned_abs());
-    format!("{} ago", units::duration(age))
+    format!("{} ago", units::duration(now_ms.saturating_sub(at_ms)))
 }
 
 /// The last column is never cut.

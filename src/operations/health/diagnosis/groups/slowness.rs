@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, HashMap};
 use super::{client, has_lasted, partitions};
 use crate::diagnosis::Case;
 use crate::diagnosis::finding::{Finding, Kind, Level};
-use crate::diagnosis::wording::{listed, name, named, span};
+use crate::diagnosis::wording::{listed, name, named};
 use crate::groups::pace::Pace;
 use crate::groups::{BEHIND_MS, Backlog};
 use kavka_cluster_client::admin::group_members::GroupMember;
 use kavka_cluster_client::admin::lag::{GroupLag, Position};
-use kavka_shell::units::counted;
+use kavka_shell::units::{counted, duration};
 
 /// A partition is hot if it gets this many times the average of its topic's others, and this share of all.
 const HOT_FACTOR: f64 = 4.0;
@@ -107,7 +107,7 @@ fn too_slow(case: &Case<'_>, group: &GroupLag, slow: &[SlowMember<'_>]) -> Optio
         slow.iter().map(lag_of).fold(0, i64::saturating_add),
         (oldest.filter_map(|it| it.age_ms).max()).map_or(String::new(), |ms| format!(
             " Its next records are up to {} old.",
-            span(ms)
+            duration(ms)
         ))
     );
     let finding = Finding::new(Kind::GroupTooSlow, Level::Advice, title, effect).step(format!(

@@ -6,13 +6,13 @@ use super::slowness::is_overloaded;
 use super::{has_lasted, holder, is_own_position};
 use crate::diagnosis::Case;
 use crate::diagnosis::finding::{Finding, Kind, Level};
-use crate::diagnosis::wording::{flag, listed, name, named, span};
+use crate::diagnosis::wording::{flag, listed, name, named};
 use crate::groups::{BEHIND_MS, Backlog};
 use crate::overview::TransactionOwner;
 use kavka_cluster_client::admin::lag::GroupLag;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
-use kavka_shell::units::bytes;
+use kavka_shell::units::{bytes, duration};
 
 /// A group is warned when its unread records have used up this share of a retention.
 const RETENTION_SHARE_MAX: f64 = 0.8;
@@ -86,7 +86,7 @@ fn standing(case: &Case<'_>, group: &GroupLag, backlogs: &[Backlog]) -> Option<F
         "Its next record in {}, at offset {}, is {} old, and its lag there is {}.",
         worst.position.partition,
         worst.position.unread().start,
-        span(worst.age_ms?),
+        duration(worst.age_ms?),
         worst.position.lag()
     );
     let (partition, next) = (&worst.position.partition, worst.position.unread().start);
@@ -142,7 +142,7 @@ fn stuck(case: &Case<'_>, group: &GroupLag, backlogs: &[Backlog]) -> Vec<Finding
         let effect = format!(
             "Its next record there, at offset {}, is {} old, and its lag is {}.",
             position.committed,
-            span(backlog.age_ms?),
+            duration(backlog.age_ms?),
             position.lag()
         );
         Some(Finding::new(Kind::StuckPartition, Level::Advice, title, effect).step(format!(
@@ -229,7 +229,7 @@ fn threat<'a>(case: &Case<'_>, backlog: &'a Backlog, sizes: &Sizes<'_>) -> Optio
     let reached =
         |limit: Option<i64>, used: i64| limit.filter(|it| used as f64 >= *it as f64 * RETENTION_SHARE_MAX);
     let (description, key, needed) = if let Some(limit) = reached(limits.ms, age_ms) {
-        let (age, kept) = (span(age_ms), span(limit));
+        let (age, kept) = (duration(age_ms), duration(limit));
         let text =
             format!("Its next record in {partition} is {age} old, and the topic keeps records for {kept}.");
         (text, "retention.ms", limit.max(age_ms))

@@ -20,13 +20,13 @@ pub(super) use slow::is_cut;
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::moves::cancellation;
-use super::wording::{flag, listed, named, span};
+use super::wording::{flag, listed, named};
 use crate::overview::{Broker, BrokerState, Part, Trouble, Voter};
 use kavka_cluster_client::admin::replica_sets::ReplicaSet;
 use kavka_concepts::ids::uuid_text;
 use kavka_concepts::node_report::TroubleKind;
 use kavka_concepts::self_healing::HealingPurpose;
-use kavka_shell::units::counted;
+use kavka_shell::units::{counted, duration};
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -74,7 +74,7 @@ fn silence_since_election(case: &Case<'_>, id: i32) -> String {
     match (voter_of(case, id), elected_ms_ago) {
         (Some(voter), Some(age_ms)) if voter.last_fetch_ms_ago.is_none() => format!(
             " It has been silent for at least {}, since the active controller was elected.",
-            span(age_ms)
+            duration(age_ms)
         ),
         _ => String::new(),
     }
