@@ -9,7 +9,6 @@ use super::docker::{Settings, key_after_prefix};
 use super::{CliError, start};
 use kavka_config::java::jvm_options;
 use kavka_config::properties;
-use kavka_io::http;
 use kavka_io::signals::StopSignals;
 use kavka_network::descriptors;
 use kavka_registry::alone::LoneRegistry;
@@ -50,7 +49,7 @@ fn run(flags: &Flags, _: &[OsString]) -> Result<(), CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let connections_max = http::program_connections_max(descriptors::raise_soft_limit());
+    let connections_max = kavka_http::program_connections_max(descriptors::raise_soft_limit());
     let served = runtime.block_on(async {
         let mut signals = StopSignals::listen()?;
         registry

@@ -18,7 +18,6 @@ use super::first_start::{self, Launch};
 use super::{CliError, basic_command, help, node_config, self_healing};
 use kavka_client::Connector;
 use kavka_console::NodeConsole;
-use kavka_io::http;
 use kavka_network::descriptors;
 use kavka_registry::{NodeRegistry, SchemaFetcher};
 use kavka_server::security::own_connector;
@@ -111,7 +110,7 @@ pub(super) fn run_node(
         let connector = Connector::new("", OWN_CLIENT_CONNECT_TIMEOUT);
         observers.push(registry.start(
             own_connector(&config, &config.inter_broker_listener_name, connector)?,
-            http::program_connections_max(descriptors::raise_soft_limit()),
+            kavka_http::program_connections_max(descriptors::raise_soft_limit()),
         )?);
     }
     kavka_server::run(config, disk, reread, observers, measures_requests, progress).map_err(CliError::new)

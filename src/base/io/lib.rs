@@ -1,4 +1,4 @@
-//! The clock, the disk, threads and an HTTP server, with simulated ones and a simulated network for tests.
+//! The clock, the disk and threads, with simulated ones and a simulated network for tests.
 //! `platform/` has the calls that differ between operating systems. `alarm`, `calm_queue` and `seldom` spare
 //! tokio timers, wake-ups and polls, and `lookout` keeps its sockets polled while a worker is busy. `escapes`
 //! makes text fit for a log or a screen.
@@ -14,7 +14,6 @@ pub mod calm_queue;
 pub mod clock;
 pub mod disk;
 pub mod escapes;
-pub mod http;
 pub mod lookout;
 pub mod memory;
 pub mod no_wait;

@@ -1,10 +1,9 @@
-//! Metrics under the names of Kafka's MBeans, served as Prometheus text at `kavka.metrics.listener`.
+//! Metrics under the names of Kafka's MBeans, as the text that Prometheus reads. `kavka_http` serves it.
 //!
 //! A *page* is one reading of all metrics. Each layer registers a collector, which writes its current values
 //! to a [`Page`] when one is requested.
 //!
 //! ```text
-//! server      the route of kavka's own page, and the threads that make pages
 //! page        what collectors write to (with `text`)
 //!   beans     the same values as MBeans, for the rules of a JMX agent (with `rates`)
 //! histogram   times, and their recent quantiles
@@ -18,7 +17,6 @@ mod meter;
 mod page;
 pub mod process;
 mod rates;
-mod server;
 pub mod text;
 
 use std::time::Instant;
@@ -28,7 +26,10 @@ pub use histogram::{Distribution, Histogram, move_counts};
 pub use meter::Meter;
 pub use page::Page;
 pub use rates::RecentRate;
-pub use server::{MetricsServer, PAGES_MAX, QuietThreads, bind, lower_priority};
+
+/// The nice value of `lower_priority`. On a busy processor such a thread still gets a tenth of the time, so
+/// even an overloaded node shows its metrics.
+const NICENESS: i32 = 10;
 
 type Collector = Box<dyn Fn(&mut Page) + Send + Sync>;
 
@@ -61,6 +62,12 @@ impl Registry {
         self.collectors.iter().for_each(|collector| collector(&mut page));
         page
     }
+}
+
+/// Lets the calling thread give way to those that serve requests, for the rest of its life. A page's
+/// collector calls this once it is past the locks that requests need. A failure is ignored.
+pub fn lower_priority() {
+    kavka_io::platform::lower_thread_priority(NICENESS);
 }
 
 #[cfg(test)]

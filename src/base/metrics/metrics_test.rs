@@ -1,6 +1,5 @@
 use std::time::Duration;
 
-use super::server::accepts_gzip;
 use super::*;
 
 #[test]
@@ -19,16 +18,6 @@ fn gauges_have_the_names_that_the_jmx_exporter_gives_them() {
          # TYPE kafka_log_logcleanermanager_uncleanable_partitions_count gauge\n\
          kafka_log_logcleanermanager_uncleanable_partitions_count{logDirectory=\"\\\"/a\\\"\"} 2\n\
          kafka_log_logcleanermanager_uncleanable_partitions_count 0.5\n"
-    );
-}
-
-#[test]
-fn gzip_is_used_only_if_the_client_accepts_it() {
-    assert!(["gzip", "br, GZIP;q=0.5"].into_iter().all(accepts_gzip));
-    assert!(
-        !["", "identity", "gzip; q=0", "gzipped"]
-            .into_iter()
-            .any(accepts_gzip)
     );
 }
 

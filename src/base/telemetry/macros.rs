@@ -12,6 +12,8 @@ const fn parent_of(module: &str) -> &'static [u8] {
         || matches!(module.first_chunk(), Some(b"kavka_shell"))
     {
         b"kavka::tools::"
+    } else if matches!(module.first_chunk(), Some(b"kavka_http")) {
+        b"kavka::io::"
     } else {
         b"kavka::"
     }
@@ -92,6 +94,7 @@ mod tests {
             library_path("kavka_health::survey"),
             *b"kavka::tools::health::survey"
         );
+        assert_eq!(library_path("kavka_http::server"), *b"kavka::io::http::server");
         assert_eq!(library_path("kavka_shell"), *b"kavka::tools::shell");
         assert_eq!(library_path("kavka_tools::topics"), *b"kavka::tools::topics");
     }

@@ -27,8 +27,8 @@ use rustix::process::{Resource, getrlimit};
 use super::daemon::Launcher;
 use super::{CliError, basic_command, start};
 use kavka_config::properties;
+use kavka_io::platform;
 use kavka_io::signals::{StopSignal, StopSignals};
-use kavka_io::{http, platform};
 use kavka_registry::alone::LoneRegistry;
 use kavka_registry::client::RegistryClient;
 use kavka_server::local_cluster::Layout;
@@ -145,7 +145,7 @@ async fn supervise(flags: &Flags, mut ending: Ending) -> Result<u8, CliError> {
         }
     };
     // The limit of open files is not raised, because the user's command would inherit that.
-    let connections_max = http::program_connections_max(getrlimit(Resource::Nofile).current);
+    let connections_max = kavka_http::program_connections_max(getrlimit(Resource::Nofile).current);
     tokio::select! {
         Err(error) = registry.serve(connections_max, Box::pin(std::future::pending())) => Err(error.into()),
         outcome = work => outcome,

@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use crate::CliError;
 use crate::docker::Settings;
 use kavka_config::{properties, secrets};
-use kavka_io::http::HttpServer;
+use kavka_http::HttpServer;
 use kavka_metadata::lifecycle::broker_lifecycle::BrokerState;
 use kavka_security::tls::HttpsServerTls;
 use kavka_server::NodeProgress;
@@ -39,7 +39,7 @@ impl AgentPorts<'_> {
     ) -> Result<[HttpServer; 2], CliError> {
         let open = |address: &str, tls, routes| {
             let server =
-                kavka_metrics::bind(address).and_then(|port| HttpServer::start(port, tls, routes, runtime));
+                kavka_http::bind(address).and_then(|port| HttpServer::start(port, tls, routes, runtime));
             server.map_err(|error| {
                 CliError(format!(
                     "Cannot open the port {address} of Strimzi's agent: {error}"
@@ -59,11 +59,10 @@ impl AgentPorts<'_> {
                 false => StatusCode::SERVICE_UNAVAILABLE,
             }
         };
-        let tls = self.tls.map(HttpsServerTls::into_source);
         Ok([
             open(
                 self.operator,
-                tls,
+                self.tls,
                 Router::new().route("/v1/broker-state/", get(state)),
             )?,
             open(

@@ -44,7 +44,7 @@ use kavka_concepts::clocks::NodeClock;
 use kavka_config::{ConfigError, KafkaConfig};
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_io::disk::Disk;
-use kavka_io::{http, lookout, signals};
+use kavka_io::{lookout, signals};
 use kavka_log::LogError;
 use kavka_log::meta_properties::MetaPropertiesError;
 use kavka_network::NetworkError;
@@ -192,9 +192,9 @@ fn share_descriptors(config: &KafkaConfig) -> DescriptorBudget {
     // One port is counted for the console, which a node may have without a setting. An agent's port stands
     // in for that of the metrics, and its few scrapers fit into the reserve.
     let page_ports = 1 + usize::from(config.kavka_metrics_listener.is_some());
-    let mut of_http = page_ports * http::page_connections_max();
+    let mut of_http = page_ports * kavka_http::page_connections_max();
     if config.original("kavka.schema.registry.listener").is_some() {
-        of_http += http::program_connections_max(limit);
+        of_http += kavka_http::program_connections_max(limit);
     }
     let budget = DescriptorBudget::of(limit.map(|all| all.saturating_sub(of_http as u64)));
     if let Some(limit) = limit.filter(|limit| *limit <= LOW_LIMIT) {

@@ -64,7 +64,7 @@ impl NodeListeners {
 }
 
 fn bind_metrics(address: &str) -> Result<TcpListener, ServerError> {
-    kavka_metrics::bind(address).map_err(|source| match source.kind() {
+    kavka_http::bind(address).map_err(|source| match source.kind() {
         io::ErrorKind::InvalidInput => {
             ConfigError::invalid("kavka.metrics.listener", address, "host:port").into()
         }

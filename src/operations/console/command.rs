@@ -14,7 +14,6 @@ use super::{CLIENT_ID, DEFAULT_ADDRESS, machine_name};
 use kavka_cluster_client::{ClientSettings, Properties};
 use kavka_config::java::jvm_options::system_property;
 use kavka_config::listeners::SecurityProtocol;
-use kavka_io::http::TlsSource;
 use kavka_io::signals::StopSignals;
 use kavka_registry::client::RegistryClient;
 use kavka_security::tls::HttpsServerTls;
@@ -182,9 +181,9 @@ fn bind_port(call: &Call) -> ToolResult<Port> {
         misuse!("https needs --tls-certificate and --tls-key.");
     }
     address.uses_tls = tls.is_some();
-    let listener: io::Result<TcpListener> = match kavka_metrics::bind(&address.host_and_port) {
+    let listener: io::Result<TcpListener> = match kavka_http::bind(&address.host_and_port) {
         // An identity provider sends browsers back only to the port that it knows.
-        Err(_) if given.is_none() && !call.flags.has(ISSUER) => kavka_metrics::bind("localhost:0"),
+        Err(_) if given.is_none() && !call.flags.has(ISSUER) => kavka_http::bind("localhost:0"),
         bound => bound,
     };
     let cannot_bind =
@@ -201,7 +200,7 @@ fn bind_port(call: &Call) -> ToolResult<Port> {
     Ok(Port { listener, tls, site })
 }
 
-fn tls(call: &Call) -> ToolResult<Option<TlsSource>> {
+fn tls(call: &Call) -> ToolResult<Option<HttpsServerTls>> {
     let (Some(chain), Some(key)) = (call.flags.text("tls-certificate")?, call.flags.text("tls-key")?) else {
         return Ok(None);
     };
@@ -212,7 +211,7 @@ fn tls(call: &Call) -> ToolResult<Option<TlsSource>> {
     ]);
     let tls = HttpsServerTls::new(&properties, None)
         .map_err(|error| ToolError::Failed(format!("Cannot serve https with {chain} and {key}: {error}")))?;
-    Ok(Some(tls.into_source()))
+    Ok(Some(tls))
 }
 
 fn identity_provider(call: &Call, issuer_url: &str) -> ToolResult<Arc<IdentityProvider>> {

@@ -17,7 +17,6 @@ use kavka_client::{Address, Connector};
 use kavka_cluster_client::ClientSettings;
 use kavka_config::listeners::Endpoint;
 use kavka_config::{ConfigError, KafkaConfig, ListenerSettings, authorizer_config};
-use kavka_io::http::TlsSource;
 use kavka_io::threads;
 use kavka_metrics::lower_priority;
 use kavka_registry::OwnRegistry;
@@ -184,7 +183,7 @@ fn bind_port(config: &KafkaConfig, text: &str) -> Result<Port, ConsoleError> {
         address: text.to_owned(),
         source,
     };
-    let listener = kavka_metrics::bind(&address.host_and_port).map_err(cannot_bind)?;
+    let listener = kavka_http::bind(&address.host_and_port).map_err(cannot_bind)?;
     let tls = if address.uses_tls {
         Some(tls_of_port(config)?)
     } else {
@@ -408,16 +407,15 @@ fn named_registry(config: &KafkaConfig) -> Result<Option<RegistryClient>, Config
         .map_err(|error| ConfigError::rule(format!("{REGISTRY_URL}: {error}")))
 }
 
-fn tls_of_port(config: &KafkaConfig) -> Result<TlsSource, ConfigError> {
+fn tls_of_port(config: &KafkaConfig) -> Result<HttpsServerTls, ConfigError> {
     let properties = web_port::ssl_keys(config, TLS_NAME);
     if !properties.contains_key("ssl.keystore.location") && !properties.contains_key("ssl.keystore.key") {
         return Err(ConfigError::rule(format!(
             "{LISTENER} asks for https, but neither {TLS_PREFIX}ssl.keystore.location nor ssl.keystore.location is set."
         )));
     }
-    let tls = HttpsServerTls::new(&properties, None)
-        .map_err(|error| ConfigError::rule(format!("The console cannot serve https: {error}")))?;
-    Ok(tls.into_source())
+    HttpsServerTls::new(&properties, None)
+        .map_err(|error| ConfigError::rule(format!("The console cannot serve https: {error}")))
 }
 
 #[cfg(test)]

@@ -26,11 +26,12 @@ use super::view::layout;
 use super::{pages, responses};
 use kavka_activity::node_view::NodeView;
 use kavka_cluster_client::ClientSettings;
+use kavka_http::{ConnectionEnds, HttpServer};
 use kavka_io::clock::{Clock, MonotonicMs, SystemClock};
-use kavka_io::http::{ConnectionEnds, HttpServer, TlsSource};
 use kavka_registry::OwnRegistry;
 use kavka_registry::client::RegistryClient;
 use kavka_security::acl::Authorizer;
+use kavka_security::tls::HttpsServerTls;
 
 /// People open the console when brokers are down, so a page waits for them less long than a command does.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(4);
@@ -48,7 +49,7 @@ const WAITING_REQUESTS_MAX: usize = 64;
 /// The port of a console, and what it needs before there is a cluster to show.
 pub(super) struct Port {
     pub(super) listener: TcpListener,
-    pub(super) tls: Option<TlsSource>,
+    pub(super) tls: Option<HttpsServerTls>,
     pub(super) site: Site,
 }
 

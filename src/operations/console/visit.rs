@@ -14,7 +14,7 @@ use super::reply::{ConsoleResult, Problem};
 use super::server::Console;
 use super::view::table::{Table, TableColumn};
 use kavka_cluster_client::Cluster;
-use kavka_io::http::ConnectionPulse;
+use kavka_http::ConnectionPulse;
 
 /// A broker that has just died is still named as the leader. A page gives up on it after this time, and does
 /// not wait for its successor.

@@ -6,8 +6,9 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::CopyError;
+use kavka_http::{MetricsServer, PAGES_MAX};
+use kavka_metrics::Registry;
 use kavka_metrics::text::{push_head, push_label};
-use kavka_metrics::{MetricsServer, PAGES_MAX, Registry};
 
 /// It binds the port before it first waits, so a process whose port is busy takes over from no other.
 pub async fn serve_page(setting: &str, address: Option<&str>, page: &dyn Fn() -> String) -> CopyError {
@@ -20,7 +21,7 @@ pub async fn serve_page(setting: &str, address: Option<&str>, page: &dyn Fn() ->
             let _ = asker.blocking_send(reply);
             page.text_mut().extend(text.blocking_recv());
         });
-        let server = kavka_metrics::bind(address)
+        let server = kavka_http::bind(address)
             .and_then(|listener| MetricsServer::start(listener, Arc::new(registry), &Handle::current()));
         if let Err(error) = &server {
             return CopyError::Fatal(format!("Cannot listen at {setting}={address}: {error}").into());

@@ -23,7 +23,7 @@ use super::gate::{Gate, UserOfNode};
 use super::service::Registry;
 use super::{ApiRequest, ApiResponse, FORWARDED_HEADER, MEDIA_TYPE};
 use kavka_config::ConfigError;
-use kavka_io::http::{ConnectionEnds, HttpServer};
+use kavka_http::{ConnectionEnds, HttpServer};
 use kavka_schema_formats::SCHEMA_BYTES_MAX;
 use kavka_security::tls::HttpsServerTls;
 use kavka_security::web_port::ListenAddress;
@@ -64,7 +64,7 @@ impl RegistryPort {
         let tls = tls.transpose().map_err(|error| refusal(&error))?;
         // `bind` is a general helper, for which `:port` means every interface. Its socket listens
         // already, so the second `listen` only sets the backlog.
-        let bound = kavka_metrics::bind(&address.host_and_port).and_then(|listener| {
+        let bound = kavka_http::bind(&address.host_and_port).and_then(|listener| {
             rustix::net::listen(&listener, BACKLOG)?;
             Ok((listener.local_addr()?, listener))
         });
@@ -93,10 +93,9 @@ impl RegistryPort {
         let respond = move |request| async move {
             to_http(handler.answer(request).await.unwrap_or_else(ApiResponse::from))
         };
-        let tls = self.tls.map(HttpsServerTls::into_source);
         HttpServer::start_for_programs(
             self.listener,
-            tls,
+            self.tls,
             Router::new().fallback(respond),
             connections_max,
             &Handle::current(),

@@ -10,7 +10,6 @@ use rustls::ServerConfig;
 use super::options::{ClientAuth, TlsOptions};
 use super::store::{FileStamps, StoreSettings};
 use kavka_config::{ConfigError, KafkaConfig, ListenerSettings};
-use kavka_io::http::TlsSource;
 use kavka_telemetry::warn;
 
 pub struct HttpsServerTls {
@@ -46,12 +45,8 @@ impl HttpsServerTls {
         })
     }
 
-    pub fn into_source(self) -> TlsSource {
-        Box::new(move || self.config())
-    }
-
     /// Reads the stores again if their files have changed. Those that cannot be read replace nothing.
-    pub(crate) fn config(&self) -> Arc<ServerConfig> {
+    pub fn config(&self) -> Arc<ServerConfig> {
         let (stamps, mut in_force) = (self.stores.stamps(), self.in_force.lock());
         if in_force.stamps != stamps {
             in_force.stamps = stamps;

@@ -20,8 +20,8 @@ use std::sync::Arc;
 use tokio::runtime::{Builder, Runtime};
 
 use super::{NodeEnvironment, ServerError};
-use kavka_io::http::HttpServer;
-use kavka_metrics::{MetricsServer, Registry};
+use kavka_http::{HttpServer, MetricsServer};
+use kavka_metrics::Registry;
 
 pub(super) use agent::{AgentOption, agents_of_process};
 pub(super) use collectors::registry;

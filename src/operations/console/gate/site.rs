@@ -9,7 +9,7 @@ use core::net::{IpAddr, Ipv6Addr, SocketAddr};
 use axum::http::{HeaderMap, HeaderName, Method, Uri, header};
 
 use crate::reply::{ConsoleResult, Problem};
-use kavka_io::http::ConnectionEnds;
+use kavka_http::ConnectionEnds;
 use kavka_security::web_port::ListenAddress;
 
 const PROXY_HEADERS: [&str; 5] = [

@@ -26,10 +26,9 @@ use super::rules::Rules;
 use super::{AgentError, AgentOption};
 use kavka_config::KafkaConfig;
 use kavka_config::java::jvm_options::system_property;
-use kavka_io::http::HttpServer;
+use kavka_http::{HttpServer, PAGES_MAX, QuietThreads};
 use kavka_metrics::text::push_metric;
-use kavka_metrics::{MeterHistory, PAGES_MAX, QuietThreads, Registry};
-use kavka_security::tls::HttpsServerTls;
+use kavka_metrics::{MeterHistory, Registry};
 use kavka_telemetry::{info, warn};
 
 const HEALTH_PATH: &str = "/-/healthy";
@@ -78,7 +77,7 @@ impl AgentOption {
                 reloads: 0,
                 failed_reloads: 0,
             },
-            listener: kavka_metrics::bind(address).map_err(AgentError::Bind)?,
+            listener: kavka_http::bind(address).map_err(AgentError::Bind)?,
         })
     }
 }
@@ -95,10 +94,9 @@ impl AgentPort {
             registry,
         });
         let answer = move |uri: Uri, headers: HeaderMap| routes.clone().answer(uri, headers);
-        let tls = self.access.tls.map(HttpsServerTls::into_source);
         HttpServer::start(
             self.listener,
-            tls,
+            self.access.tls,
             Router::new().fallback_service(get(answer)),
             runtime,
         )

@@ -17,7 +17,7 @@ use crate::pages::topics::subject::NamedTopic;
 use crate::reply::{ConsoleResult, Problem, Reply};
 use crate::visit::Visit;
 use kavka_cluster_client::admin::offsets::IsolationLevel;
-use kavka_io::http::ConnectionPulse;
+use kavka_http::ConnectionPulse;
 use kavka_protocol::ErrorCode;
 use kavka_telemetry::info;
 use kavka_tools::records::{Layout, Scan, ScanStart};

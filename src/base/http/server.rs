@@ -19,13 +19,15 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
-use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
+
+use kavka_security::tls::HttpsServerTls;
+use kavka_telemetry::debug;
 
 const HEAD_BYTES_MAX: usize = 8 * 1024;
 /// A browser sends the cookies of all programs on a host, whatever their ports.
@@ -54,8 +56,16 @@ pub fn program_connections_max(descriptors: Option<u64>) -> usize {
     descriptors.map_or(u64::MAX, |all| all / 4).min(4096) as usize
 }
 
-/// The server calls this for each connection, so that certificates can be renewed.
-pub type TlsSource = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
+/// Listens on `host:port`, or with `:port` on every interface. A malformed address is `InvalidInput`.
+pub fn bind(address: &str) -> io::Result<TcpListener> {
+    let listener = match address.starts_with(':') {
+        true => TcpListener::bind(format!("[::]{address}"))
+            .or_else(|_| TcpListener::bind(format!("0.0.0.0{address}")))?,
+        false => TcpListener::bind(address)?,
+    };
+    listener.set_nonblocking(true)?;
+    Ok(listener)
+}
 
 /// The two ends of a connection. Each request has them among its extensions.
 #[derive(Debug, Clone, Copy)]
@@ -91,7 +101,7 @@ impl HttpServer {
     /// `listener` must not block.
     pub fn start(
         listener: TcpListener,
-        tls: Option<TlsSource>,
+        tls: Option<HttpsServerTls>,
         routes: Router,
         runtime: &Handle,
     ) -> io::Result<Self> {
@@ -100,7 +110,7 @@ impl HttpServer {
 
     pub fn start_for_browsers(
         listener: TcpListener,
-        tls: Option<TlsSource>,
+        tls: Option<HttpsServerTls>,
         routes: Router,
         runtime: &Handle,
     ) -> io::Result<Self> {
@@ -114,7 +124,7 @@ impl HttpServer {
 
     pub fn start_for_programs(
         listener: TcpListener,
-        tls: Option<TlsSource>,
+        tls: Option<HttpsServerTls>,
         routes: Router,
         connections_max: usize,
         runtime: &Handle,
@@ -129,7 +139,7 @@ impl HttpServer {
 
     fn spawn(
         listener: TcpListener,
-        tls: Option<TlsSource>,
+        tls: Option<HttpsServerTls>,
         port: PortSettings,
         runtime: &Handle,
     ) -> io::Result<Self> {
@@ -168,7 +178,7 @@ struct Activity {
     has_open_request: AtomicBool,
 }
 
-async fn accept(listener: tokio::net::TcpListener, tls: Option<TlsSource>, port: PortSettings) {
+async fn accept(listener: tokio::net::TcpListener, tls: Option<HttpsServerTls>, port: PortSettings) {
     let mut connections = HttpConnections::default();
     loop {
         let Ok((stream, peer)) = listener.accept().await else {
@@ -177,13 +187,13 @@ async fn accept(listener: tokio::net::TcpListener, tls: Option<TlsSource>, port:
         };
         connections.make_room(port.connections_max);
         let activity = Arc::<Activity>::default();
-        let tls = tls.as_ref().map(|source| TlsAcceptor::from(source()));
+        let tls = tls.as_ref().map(|tls| TlsAcceptor::from(tls.config()));
         let serving = serve(stream, tls, port.clone(), activity.clone());
         let overdue = until_overdue(activity.clone());
         let task = tokio::spawn(async {
             tokio::select! {
                 served = serving => if let Err(error) = served {
-                    tracing::debug!(target: "kavka::io::http", "an HTTP connection failed: {error}");
+                    debug!("an HTTP connection failed: {error}");
                 },
                 () = overdue => {}
             }

@@ -16,27 +16,13 @@ use flate2::write::GzEncoder;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 
-use super::Registry;
-use kavka_io::http::HttpServer;
+use super::HttpServer;
 use kavka_io::threads;
+use kavka_metrics::Registry;
 
 /// The most pages that one port makes at the same time.
 pub const PAGES_MAX: usize = 4;
-/// The nice value of `lower_priority`. On a busy processor such a thread still gets a tenth of the time, so
-/// even an overloaded node shows its metrics.
-const NICENESS: i32 = 10;
 const TEXT_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
-
-/// Listens on `host:port`, or with `:port` on every interface. A malformed address is `InvalidInput`.
-pub fn bind(address: &str) -> io::Result<TcpListener> {
-    let listener = match address.starts_with(':') {
-        true => TcpListener::bind(format!("[::]{address}"))
-            .or_else(|_| TcpListener::bind(format!("0.0.0.0{address}")))?,
-        false => TcpListener::bind(address)?,
-    };
-    listener.set_nonblocking(true)?;
-    Ok(listener)
-}
 
 /// The server stops when this is dropped.
 #[derive(Debug)]
@@ -55,13 +41,7 @@ impl MetricsServer {
     }
 }
 
-/// Lets the calling thread give way to those that serve requests, for the rest of its life. A page's
-/// collector calls this once it is past the locks that requests need. A failure is ignored.
-pub fn lower_priority() {
-    kavka_io::platform::lower_thread_priority(NICENESS);
-}
-
-/// Runs a bounded number of jobs, each on a new thread, so that it may call [`lower_priority`].
+/// Runs a bounded number of jobs, each on a new thread, so it may call [`kavka_metrics::lower_priority`].
 #[derive(Clone)]
 pub struct QuietThreads(Arc<Semaphore>);
 
@@ -104,7 +84,7 @@ impl QuietThreads {
 }
 
 /// Reads an Accept-Encoding list such as `br, gzip;q=0.5`. The weight `q=0` refuses an encoding.
-pub(super) fn accepts_gzip(encodings: &str) -> bool {
+fn accepts_gzip(encodings: &str) -> bool {
     encodings.split(',').any(|entry| {
         let (name, weight) = entry.split_once(';').unwrap_or((entry, ""));
         let weight = weight
@@ -119,4 +99,19 @@ fn gzip(page: &str) -> io::Result<Vec<u8>> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(page.as_bytes())?;
     encoder.finish()
+}
+
+#[cfg(test)]
+mod metrics_server_test {
+    use super::*;
+
+    #[test]
+    fn gzip_is_used_only_if_the_client_accepts_it() {
+        assert!(["gzip", "br, GZIP;q=0.5"].into_iter().all(accepts_gzip));
+        assert!(
+            !["", "identity", "gzip; q=0", "gzipped"]
+                .into_iter()
+                .any(accepts_gzip)
+        );
+    }
 }
