@@ -10,8 +10,10 @@ mod principal;
 pub mod sasl;
 mod signing_key;
 mod socket;
+mod system_random;
 pub mod tls;
 pub mod web_port;
 
 pub use principal::Principal;
 pub use socket::Socket;
+pub use system_random::SystemRandom;

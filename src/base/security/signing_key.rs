@@ -2,22 +2,104 @@
 
 use std::sync::Arc;
 
-use rustls::pki_types::PrivateKeyDer;
-use rustls::sign::SigningKey;
+use rsa::pkcs1::DecodeRsaPrivateKey;
+use rsa::pkcs8::{DecodePrivateKey, EncodePublicKey};
+use rsa::traits::PublicKeyParts;
+use rustls::pki_types::{PrivateKeyDer, SubjectPublicKeyInfoDer};
+use rustls::sign::{Signer, SigningKey};
+use rustls::{Error, SignatureAlgorithm, SignatureScheme};
+use sha2::{Sha256, Sha384, Sha512};
 
-/// Some generators make an RSA key of 2047 bits when asked for 2048. aws-lc-rs refuses to sign with such a
-/// key, so ring gets the keys that aws-lc-rs refuses.
+use crate::SystemRandom;
+
+/// Some generators make an RSA key of this size when asked for 2048 bits. aws-lc-rs refuses to sign with such
+/// a key, so the slower crate `rsa` does.
+pub(crate) const SHORT_RSA_BITS: u32 = 2047;
+
+type Sign = fn(&rsa::PrivateKey, &[u8]) -> rsa::Result<Vec<u8>>;
+
+/// The preferred scheme comes first.
+const SHORT_RSA_SCHEMES: [(SignatureScheme, Sign); 6] = [
+    (SignatureScheme::RSA_PSS_SHA512, |key, message| {
+        key.pss_sign_with_rng::<Sha512, _>(&mut SystemRandom, message)
+    }),
+    (SignatureScheme::RSA_PSS_SHA384, |key, message| {
+        key.pss_sign_with_rng::<Sha384, _>(&mut SystemRandom, message)
+    }),
+    (SignatureScheme::RSA_PSS_SHA256, |key, message| {
+        key.pss_sign_with_rng::<Sha256, _>(&mut SystemRandom, message)
+    }),
+    (SignatureScheme::RSA_PKCS1_SHA512, |key, message| {
+        key.pkcs1v15_sign_with_rng::<Sha512, _>(&mut SystemRandom, message)
+    }),
+    (SignatureScheme::RSA_PKCS1_SHA384, |key, message| {
+        key.pkcs1v15_sign_with_rng::<Sha384, _>(&mut SystemRandom, message)
+    }),
+    (SignatureScheme::RSA_PKCS1_SHA256, |key, message| {
+        key.pkcs1v15_sign_with_rng::<Sha256, _>(&mut SystemRandom, message)
+    }),
+];
+
 pub(crate) fn load(key: &PrivateKeyDer<'_>) -> Option<Arc<dyn SigningKey>> {
-    #[allow(deprecated)]
-    let by_ring = || rustls::crypto::ring::sign::any_supported_type(key).ok();
-    let by_aws_lc = rustls::crypto::aws_lc_rs::sign::any_supported_type(key).ok();
-    by_aws_lc.or_else(by_ring)
+    match rustls::crypto::aws_lc_rs::sign::any_supported_type(key) {
+        Ok(key) => Some(key),
+        Err(_) => Some(Arc::new(ShortRsaKey::new(key)?)),
+    }
+}
+
+#[derive(Debug)]
+struct ShortRsaKey(Arc<rsa::PrivateKey>);
+
+impl ShortRsaKey {
+    fn new(key: &PrivateKeyDer<'_>) -> Option<Self> {
+        let key = match key {
+            PrivateKeyDer::Pkcs1(_) => rsa::PrivateKey::from_pkcs1_der(key.secret_der()).ok()?,
+            _ => rsa::PrivateKey::from_pkcs8_der(key.secret_der()).ok()?,
+        };
+        (key.n().bit_width() == SHORT_RSA_BITS).then(|| Self(Arc::new(key)))
+    }
+}
+
+impl SigningKey for ShortRsaKey {
+    fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
+        let (scheme, sign) = SHORT_RSA_SCHEMES
+            .into_iter()
+            .find(|(scheme, _)| offered.contains(scheme))?;
+        let key = self.0.clone();
+        Some(Box::new(ShortRsaSigner { key, scheme, sign }))
+    }
+
+    fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'_>> {
+        let encoded = self.0.as_public_key().to_public_key_der().ok()?;
+        Some(encoded.into_vec().into())
+    }
+
+    fn algorithm(&self) -> SignatureAlgorithm {
+        SignatureAlgorithm::RSA
+    }
+}
+
+#[derive(Debug)]
+struct ShortRsaSigner {
+    key: Arc<rsa::PrivateKey>,
+    scheme: SignatureScheme,
+    sign: Sign,
+}
+
+impl Signer for ShortRsaSigner {
+    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
+        (self.sign)(&self.key, message).map_err(|_| Error::General("the key could not sign".to_owned()))
+    }
+
+    fn scheme(&self) -> SignatureScheme {
+        self.scheme
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use base64::Engine;
-    use rustls::SignatureScheme;
+    use rsa::pkcs8::DecodePublicKey;
 
     use super::*;
 
@@ -46,9 +128,15 @@ mod tests {
         let der = base64::prelude::BASE64_STANDARD.decode(RSA_OF_2047_BITS).unwrap();
         let key = PrivateKeyDer::try_from(der).unwrap();
         assert!(rustls::crypto::aws_lc_rs::sign::any_supported_type(&key).is_err());
-        for scheme in [SignatureScheme::RSA_PKCS1_SHA256, SignatureScheme::RSA_PSS_SHA256] {
-            let signer = load(&key).unwrap().choose_scheme(&[scheme]).unwrap();
-            assert_eq!(signer.sign(b"message").unwrap().len(), 256);
+        let key = load(&key).unwrap();
+        let public = rsa::PublicKey::from_public_key_der(&key.public_key().unwrap()).unwrap();
+        let sign = |scheme| key.choose_scheme(&[scheme]).unwrap().sign(b"message").unwrap();
+        for (scheme, _) in SHORT_RSA_SCHEMES {
+            assert_eq!(sign(scheme).len(), 256);
         }
+        let pss = sign(SignatureScheme::RSA_PSS_SHA256);
+        public.pss_verify::<Sha256>(b"message", &pss).unwrap();
+        let pkcs1 = sign(SignatureScheme::RSA_PKCS1_SHA256);
+        public.pkcs1v15_verify::<Sha256>(b"message", &pkcs1).unwrap();
     }
 }

@@ -32,8 +32,6 @@ impl TlsListener {
         roots.add(CertificateDer::from_pem_file(
             arguments.require::<String>("tls-authority")?,
         )?)?;
-        // rustls deprecates ring for its lack of post-quantum key exchanges.
-        #[allow(deprecated)]
         let provider = rustls::crypto::aws_lc_rs::default_provider();
         let config = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()?

@@ -2,7 +2,7 @@
 //!
 //! aws-lc-rs verifies all that it can. It refuses RSA keys of less than 2048 bits, but some generators leave
 //! the top bits of a 2048-bit key empty. Where aws-lc-rs has no algorithm for such a short key, the crate
-//! `rsa` verifies. That crate never signs.
+//! `rsa` verifies.
 
 use aws_lc_rs::digest;
 use aws_lc_rs::rsa::KeySize;

@@ -18,9 +18,6 @@ use crate::tls::signature::{AWS_LC_RSA_BITS_MIN, KeyType, SubjectKey};
 const PBE_SHA1_3DES: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x0c, 0x01, 0x03];
 /// Java has the same limit for key stores.
 const ITERATIONS_MAX: u32 = 5_000_000;
-/// Some generators make an RSA key of 2047 bits when asked for 2048. aws-lc-rs refuses such a key, so ring
-/// signs with it. An RSA-PSS key always goes to aws-lc-rs, and so must have the full size.
-const RING_RSA_BITS_MIN: u32 = 2047;
 /// The tag of the public key within an ECPrivateKey (RFC 5915).
 const EC_PUBLIC_KEY: u8 = 0xa1;
 
@@ -77,7 +74,7 @@ pub(super) fn certify(key: &[u8], chain: &[Vec<u8>]) -> Result<CertifiedKey, Sto
         .ok_or(StoreError::Damaged)?;
     let public = SubjectKey::of(&leaf).ok_or(StoreError::UnsupportedKey)?;
     let signer: Arc<dyn SigningKey> = match public.key_type {
-        KeyType::Rsa if public.bits < RING_RSA_BITS_MIN => return Err(StoreError::UnsupportedKey),
+        KeyType::Rsa if public.bits < signing_key::SHORT_RSA_BITS => return Err(StoreError::UnsupportedKey),
         KeyType::RsaPss(_) if public.bits < AWS_LC_RSA_BITS_MIN => return Err(StoreError::UnsupportedKey),
         KeyType::RsaPss(_) => Arc::new(PssKey::new(key, &public).ok_or(StoreError::KeyMismatch)?),
         _ => ordinary_signer(key, leaf.public_key().raw)?,

@@ -11,13 +11,13 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKe
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rsa::pkcs8::{DecodePrivateKey, DecodePublicKey};
-use rsa::rand_core::{TryCryptoRng, TryRng};
 use sha3::Sha3_512;
 
 use crate::store::damaged;
 use kavka_buckets::{StoreError, StoreResult};
 use kavka_config::ConfigError;
 use kavka_config::store_settings::KeyPairFiles;
+use kavka_security::SystemRandom;
 
 const KEY_BYTES: usize = 32;
 const TAG_BYTES: usize = 16;
@@ -44,29 +44,6 @@ pub(crate) struct Cipher {
 
 /// The node's key pairs, by their ids.
 pub(crate) struct KeyRing(BTreeMap<String, (rsa::PublicKey, rsa::PrivateKey)>);
-
-/// Gives the `rsa` crate the random numbers of `aws_lc_rs`.
-pub(crate) struct SystemRandom;
-
-impl TryRng for SystemRandom {
-    type Error = aws_lc_rs::error::Unspecified;
-
-    fn try_next_u32(&mut self) -> Result<u32, Self::Error> {
-        Ok(self.try_next_u64()? as u32)
-    }
-
-    fn try_next_u64(&mut self) -> Result<u64, Self::Error> {
-        let mut bytes = [0; 8];
-        self.try_fill_bytes(&mut bytes)?;
-        Ok(u64::from_ne_bytes(bytes))
-    }
-
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Self::Error> {
-        aws_lc_rs::rand::fill(bytes)
-    }
-}
-
-impl TryCryptoRng for SystemRandom {}
 
 fn cannot_encrypt<E>(_: E) -> StoreError {
     StoreError::Unavailable("the segment cannot be encrypted".to_owned())
