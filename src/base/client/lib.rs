@@ -15,7 +15,6 @@
 //! This layer never sends a request twice. Only the caller knows whether a retry is safe.
 
 mod address;
-mod backoff;
 mod codec;
 mod connection;
 mod controller_channel;
@@ -31,7 +30,6 @@ mod stream;
 mod traffic;
 
 pub use address::Address;
-pub use backoff::Backoff;
 pub use codec::api_versions_request;
 pub use codec::{decode_response, encode_request};
 pub use controller_channel::{ControllerChannel, ControllerNode, LocalController, LocalResponse};

@@ -6,8 +6,8 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::{ClusterError, ClusterResult, DelayReporter};
-use kavka_client::Backoff;
 use kavka_concepts::TopicPartition;
+use kavka_io::backoff::Backoff;
 
 /// The first pauses are short, because a kavka cluster elects a leader in milliseconds.
 const BACKOFF: Backoff = Backoff::new(5, 500);

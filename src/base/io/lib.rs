@@ -10,6 +10,7 @@
 //!   enough. Tasks then take turns on one worker, and such a series of turns is a *calm round*.
 
 pub mod alarm;
+pub mod backoff;
 pub mod calm_queue;
 pub mod clock;
 pub mod disk;

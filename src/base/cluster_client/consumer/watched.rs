@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use kavka_client::Backoff;
+use kavka_io::backoff::Backoff;
 
 /// The pause grows from 5 to 1000 ms.
 const BACKOFF: Backoff = Backoff::new(5, 1000);

@@ -14,7 +14,7 @@ use super::link::{Link, Shipment};
 use super::queue::Queue;
 use super::sender::{Broker, Producer};
 use crate::{ClusterError, ClusterResult, check, text, topic_name};
-use kavka_client::Backoff;
+use kavka_io::backoff::Backoff;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::produce_response::PartitionProduceResponse;
 use kavka_protocol::messages::{ProduceRequest, ProduceResponse, TransactionalId};
@@ -70,7 +70,11 @@ impl Producer {
             has_unconfirmed: false,
             in_flight: VecDeque::new(),
             reconnect_ms: MonotonicMs::START,
-            backoff: Backoff::new(settings.reconnect_backoff_ms, settings.reconnect_backoff_max_ms),
+            // A first delay of zero would never grow.
+            backoff: Backoff::new(
+                settings.reconnect_backoff_ms.max(1),
+                settings.reconnect_backoff_max_ms,
+            ),
             first_partition: 0,
         });
         let has_link = broker.shipments.is_some();

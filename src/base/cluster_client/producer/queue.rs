@@ -16,6 +16,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use kavka_io::backoff::Backoff;
 use kavka_io::clock::MonotonicMs;
 
 use super::ProducerSettings;
@@ -27,8 +28,6 @@ use kavka_record::{NO_PARTITION_LEADER_EPOCH, RecordError, increment_sequence};
 /// A broker that does not know a producer accepts any sequence, so a batch could overtake a refused one.
 /// Several batches are therefore in flight only for this long after an acknowledgement.
 const KNOWN_TO_BROKER_MS: i64 = 60_000;
-/// The backoff doubles with each retry. The bound keeps the shift from overflowing.
-const BACKOFF_DOUBLINGS_MAX: i64 = 20;
 
 /// What became of the next `count` records of a partition.
 #[derive(Debug)]
@@ -61,7 +60,7 @@ struct Entry {
     may_be_stored: bool,
     /// True if a request with it got no response.
     may_arrive_late: bool,
-    retries: i64,
+    retries: u32,
 }
 
 impl Entry {
@@ -312,8 +311,8 @@ impl Queue {
                 // Only a sequence error proves that the broker lacks the batch.
                 entry.may_be_stored |= !is_sequence_error(error);
                 entry.may_arrive_late |= error.code() == ErrorCode::NetworkException;
-                let backoff_ms = settings.retry_backoff_ms << entry.retries.min(BACKOFF_DOUBLINGS_MAX);
-                entry.not_before_ms = now_ms + backoff_ms.min(settings.retry_backoff_max_ms);
+                let backoff = Backoff::new(settings.retry_backoff_ms, settings.retry_backoff_max_ms);
+                entry.not_before_ms = now_ms + backoff.delay_ms(entry.retries);
             }
         }
         entry.stage = Stage::Answered(result);
@@ -435,7 +434,7 @@ impl Queue {
         } else if !error.code().is_retriable() {
             return Err(error);
         }
-        if oldest.retries >= settings.retries {
+        if i64::from(oldest.retries) >= settings.retries {
             return Err(error);
         }
         oldest.retries += 1;

@@ -18,6 +18,7 @@ use super::share_partition::SharePartition;
 use super::window::{Cause, DeadLetter};
 use kavka_concepts::node_report::DeadLetterObstacle;
 use kavka_config::{KafkaConfig, TAKES_DEAD_LETTERS};
+use kavka_io::backoff::Backoff;
 use kavka_log::FetchIsolation;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -32,8 +33,7 @@ use kavka_telemetry::{info, warn};
 const LETTERS_IN_BATCH_MAX: usize = 1000;
 /// A batch grows beyond this size only for a single large record.
 const BATCH_BYTES: usize = 1024 * 1024;
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(2);
+const BACKOFF: Backoff = Backoff::new(50, 2000);
 /// While letters cannot be written, the log first says so after this many failed attempts.
 const ATTEMPTS_BEFORE_WARNING: u32 = 6;
 /// The warning is repeated after this many more.
@@ -123,18 +123,11 @@ pub(super) async fn write_all(service: Arc<SharePartitionService>, source: Arc<S
                     warn!(group, %partition, %error, "dead letters wait, and so may the group");
                     logged_cause = Some(error);
                 }
-                tokio::time::sleep(backoff(failures)).await;
+                tokio::time::sleep(BACKOFF.delay(failures)).await;
                 failures = failures.wrapping_add(1);
             }
         }
     }
-}
-
-/// The pause doubles with each failure, up to `BACKOFF_MAX`.
-fn backoff(failures: u32) -> Duration {
-    // Six doublings pass `BACKOFF_MAX` already. Without this cap, the power would overflow.
-    const DOUBLINGS_MAX: u32 = 6;
-    (BACKOFF_MIN * 2u32.pow(failures.min(DOUBLINGS_MAX))).min(BACKOFF_MAX)
 }
 
 /// True if the same batch would be refused again.

@@ -17,6 +17,7 @@ use super::jwt::TokenError;
 use crate::sasl::module_options::{ModuleOptions, non_blank, path_of_file_url};
 use kavka_config::java::jvm_options::{system_property, variable_of};
 use kavka_config::{ConfigError, ListenerSettings};
+use kavka_io::backoff::Backoff;
 
 const DOCUMENT_BYTES_MAX: u64 = 1024 * 1024;
 /// A provider's error code is cut to this length before it goes into a message.
@@ -226,26 +227,9 @@ fn timeout(settings: &ListenerSettings, key: &str) -> Result<Duration, ConfigErr
     }))
 }
 
-/// The pauses after failed requests, which double up to a limit.
-#[derive(Clone, Copy)]
-pub(crate) struct RetryPauses {
-    first_ms: i64,
-    pub max_ms: i64,
-}
-
-impl RetryPauses {
-    pub fn new(settings: &ListenerSettings, prefix: &str) -> Result<Self, ConfigError> {
-        Ok(Self {
-            first_ms: settings.get::<i64>(&format!("{prefix}.retry.backoff.ms"))?.max(1),
-            max_ms: settings
-                .get::<i64>(&format!("{prefix}.retry.backoff.max.ms"))?
-                .max(1),
-        })
-    }
-
-    pub fn pause_ms(&self, earlier_failures: u32) -> i64 {
-        self.first_ms
-            .saturating_mul(2_i64.saturating_pow(earlier_failures))
-            .min(self.max_ms)
-    }
+/// The pauses after failed requests.
+pub(crate) fn retry_backoff(settings: &ListenerSettings, prefix: &str) -> Result<Backoff, ConfigError> {
+    let min_ms = settings.get::<i64>(&format!("{prefix}.retry.backoff.ms"))?;
+    let max_ms = settings.get::<i64>(&format!("{prefix}.retry.backoff.max.ms"))?;
+    Ok(Backoff::new(min_ms.max(1), max_ms.max(1)))
 }

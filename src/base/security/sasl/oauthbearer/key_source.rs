@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 
-use super::endpoint::{HttpEndpoint, ProviderEndpoint, ProviderError, RetryPauses, read_file};
+use super::endpoint::{HttpEndpoint, ProviderEndpoint, ProviderError, read_file, retry_backoff};
 use super::jwks::Jwks;
 use super::jwt::{Jwt, TokenError};
 use crate::sasl::module_options::ModuleOptions;
 use kavka_config::{ConfigError, ListenerSettings};
+use kavka_io::backoff::Backoff;
 use kavka_telemetry::complaints::Cause;
 use kavka_telemetry::{info, warn};
 
@@ -44,7 +45,7 @@ impl KeySource {
                 let downloader = KeyDownloader {
                     endpoint,
                     refresh_ms: settings.get("sasl.oauthbearer.jwks.endpoint.refresh.ms")?,
-                    retries: RetryPauses::new(settings, "sasl.oauthbearer.jwks.endpoint")?,
+                    retries: retry_backoff(settings, "sasl.oauthbearer.jwks.endpoint")?,
                 };
                 let current = CurrentKeys::new(settings, downloader.first_download())?;
                 let (sender, unknown_keys) = mpsc::sync_channel(1);
@@ -140,7 +141,7 @@ fn parse(document: Result<String, ProviderError>) -> Result<Jwks, ProviderError>
 struct KeyDownloader {
     endpoint: HttpEndpoint,
     refresh_ms: i64,
-    retries: RetryPauses,
+    retries: Backoff,
 }
 
 impl KeyDownloader {
@@ -149,8 +150,8 @@ impl KeyDownloader {
         let mut failures = 0;
         loop {
             let document = self.endpoint.get();
-            let pause = duration(self.retries.pause_ms(failures));
-            if document.is_ok() || started.elapsed() + pause > duration(self.retries.max_ms) {
+            let pause = self.retries.delay(failures);
+            if document.is_ok() || started.elapsed() + pause > duration(self.retries.max_ms()) {
                 return document;
             }
             thread::sleep(pause);
@@ -162,7 +163,7 @@ impl KeyDownloader {
         let mut failures: u32 = 0;
         loop {
             let pause_ms = match failures.checked_sub(1) {
-                Some(earlier_failures) => self.retries.pause_ms(earlier_failures),
+                Some(earlier_failures) => self.retries.delay_ms(earlier_failures),
                 None => self.refresh_ms,
             };
             let wake_up = unknown_keys.recv_timeout(duration(pause_ms));

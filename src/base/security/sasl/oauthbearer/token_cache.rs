@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::endpoint::{ProviderError, RetryPauses};
+use super::endpoint::{ProviderError, retry_backoff};
 use super::jwt::{Jwt, TokenError};
 use kavka_config::{ConfigError, ListenerSettings};
+use kavka_io::backoff::Backoff;
 use kavka_io::clock::{Clock, MonotonicMs, SystemClock};
 use kavka_telemetry::warn;
 
@@ -17,7 +18,7 @@ pub(crate) struct TokenCache {
     window_jitter: f64,
     min_period_ms: i64,
     buffer_ms: i64,
-    retries: RetryPauses,
+    retries: Backoff,
     /// It times the pause after a failure. Tokens expire by the wall clock.
     pub(super) clock: Arc<dyn Clock>,
     current: Mutex<Option<CachedToken>>,
@@ -49,7 +50,7 @@ impl TokenCache {
             window_jitter: settings.get("sasl.login.refresh.window.jitter")?,
             min_period_ms: in_ms("sasl.login.refresh.min.period.seconds")?,
             buffer_ms: in_ms("sasl.login.refresh.buffer.seconds")?,
-            retries: RetryPauses::new(settings, "sasl.login")?,
+            retries: retry_backoff(settings, "sasl.login")?,
             clock: Arc::new(SystemClock::new()),
             current: Mutex::default(),
             last_failure: Mutex::default(),
@@ -112,7 +113,7 @@ impl TokenCache {
         let failure = last_failure.insert(FailedRenewal {
             error: Arc::new(error),
             earlier_failures,
-            retry_at_ms: failed_at_ms.saturating_add(self.retries.pause_ms(earlier_failures)),
+            retry_at_ms: failed_at_ms.saturating_add(self.retries.delay_ms(earlier_failures)),
         });
         valid.ok_or_else(|| failure.error.clone())
     }
@@ -121,7 +122,9 @@ impl TokenCache {
     /// provider may have withdrawn its signing key, and then a new token helps.
     pub fn renew_soon(&self, now_ms: i64) {
         if let Some(token) = self.current.lock().as_mut() {
-            token.renew_at_ms = token.renew_at_ms.min(now_ms.saturating_add(self.retries.max_ms));
+            token.renew_at_ms = token
+                .renew_at_ms
+                .min(now_ms.saturating_add(self.retries.max_ms()));
         }
     }
 

@@ -28,6 +28,7 @@ use super::log::{PartitionLog, error_code};
 use super::shard::{CoordinatorShard, TopicChanges};
 use crate::futures::without_panic;
 use kavka_concepts::TopicPartition;
+use kavka_io::backoff::Backoff;
 use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::threads;
 use kavka_metadata::{MetadataCache, MetadataImage};
@@ -40,8 +41,8 @@ use kavka_telemetry::{error, info, warn};
 const OPERATIONS_PER_TURN: usize = 256;
 /// The pause before an unreadable log is tried again. A full disk may have room by then.
 pub(super) const LOAD_RETRY: Duration = Duration::from_secs(1);
-/// After each load that panics the pause doubles up to this limit, because every try reads the whole log.
-const LOAD_RETRY_MAX: Duration = Duration::from_secs(60);
+/// The pause grows with each load that panics, because every try reads the whole log.
+const PANIC_BACKOFF: Backoff = Backoff::new(1000, 60_000);
 /// How often the task checks whether the replica has applied the election.
 const LEADERSHIP_POLL: Duration = Duration::from_millis(10);
 /// How often a loaded coordinator logs that it still waits for its followers.
@@ -215,14 +216,14 @@ pub(super) struct PartitionTask<S: CoordinatorShard> {
 /// What a task remembers of its failures since it was last active.
 struct FailureSeries {
     last_logged: String,
-    next_panic_pause: Duration,
+    panic_backoff: Backoff,
 }
 
 impl FailureSeries {
     fn new() -> Self {
         Self {
             last_logged: String::new(),
-            next_panic_pause: LOAD_RETRY,
+            panic_backoff: PANIC_BACKOFF,
         }
     }
 
@@ -236,8 +237,7 @@ impl FailureSeries {
 
     /// Logs the panic, and returns the pause before the next load.
     fn on_panic(&mut self, partition: &TopicPartition) -> Duration {
-        let pause = self.next_panic_pause;
-        self.next_panic_pause = (2 * pause).min(LOAD_RETRY_MAX);
+        let pause = self.panic_backoff.next_delay();
         error!(
             %partition,
             "the coordinator panicked, which is a bug in kavka; it is loaded again in {pause:?}"

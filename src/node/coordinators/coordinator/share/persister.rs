@@ -6,6 +6,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::broker_requests::StateEntry;
@@ -13,7 +14,7 @@ use super::{
     ShareCoordinatorService, SharePartitionKey, StateAnswer, StateOperation, StateUpdate, StoredState,
 };
 use crate::broker_channel::{BrokerChannel, BrokerDirectory};
-use kavka_client::Backoff;
+use kavka_io::backoff::Backoff;
 use kavka_metadata::partition::NO_LEADER;
 use kavka_protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
 use kavka_protocol::{ApiError, ErrorCode};
@@ -77,26 +78,28 @@ impl SharePersister {
     }
 
     /// Fails with COORDINATOR_NOT_AVAILABLE if no coordinator answers before the deadline.
-    pub async fn execute(
-        &self,
-        key: &SharePartitionKey,
+    pub fn execute<'a>(
+        &'a self,
+        key: &'a SharePartitionKey,
         operation: StateOperation,
         deadline: Instant,
-    ) -> Result<StateAnswer, ApiError> {
-        let deadline = deadline.max(Instant::now() + ATTEMPT_TIME_MIN);
-        let mut backoff = RETRY_BACKOFF;
-        while Instant::now() < deadline {
-            let attempt = tokio::time::timeout_at(deadline, self.attempt(key, operation.clone()));
-            match attempt.await {
-                Ok(Err(error)) if self.is_transient(key, error.code) => {
-                    debug!(%key, %error, "the share coordinator is asked again");
-                    tokio::time::sleep(backoff.next_delay()).await;
+    ) -> BoxFuture<'a, Result<StateAnswer, ApiError>> {
+        Box::pin(async move {
+            let deadline = deadline.max(Instant::now() + ATTEMPT_TIME_MIN);
+            let mut backoff = RETRY_BACKOFF;
+            while Instant::now() < deadline {
+                let attempt = tokio::time::timeout_at(deadline, self.attempt(key, operation.clone()));
+                match attempt.await {
+                    Ok(Err(error)) if self.is_transient(key, error.code) => {
+                        debug!(%key, %error, "the share coordinator is asked again");
+                        tokio::time::sleep(backoff.next_delay()).await;
+                    }
+                    Ok(result) => return result,
+                    Err(_) => break,
                 }
-                Ok(result) => return result,
-                Err(_) => break,
             }
-        }
-        Err(ErrorCode::CoordinatorNotAvailable.into())
+            Err(ErrorCode::CoordinatorNotAvailable.into())
+        })
     }
 
     fn is_transient(&self, key: &SharePartitionKey, error: ErrorCode) -> bool {

@@ -21,6 +21,7 @@ use super::{PartitionErrors, TRANSACTION_STATE_TOPIC, same_error};
 use crate::broker_channel::{BrokerChannel, BrokerDirectory};
 use kavka_concepts::TopicPartition;
 use kavka_config::KafkaConfig;
+use kavka_io::backoff::Backoff;
 use kavka_log::{LogError, VerificationRequest};
 use kavka_metadata::partition::NO_LEADER;
 use kavka_protocol::ErrorCode;
@@ -62,7 +63,7 @@ pub struct TransactionVerifier {
 }
 
 /// The first retry is immediate. The pause before the next ones starts at this value and doubles.
-const FIRST_BACKOFF: Duration = Duration::from_millis(1);
+const FIRST_BACKOFF_MS: i64 = 1;
 
 impl TransactionVerifier {
     pub fn new(
@@ -95,7 +96,8 @@ impl TransactionVerifier {
             return VerifiedPartitions::default();
         }
         let deadline = Instant::now() + self.retry_max;
-        let mut backoff = Duration::ZERO;
+        let pause_ms_max = FIRST_BACKOFF_MS.max(self.retry_backoff.as_millis() as i64);
+        let (mut backoff, mut pause) = (Backoff::new(FIRST_BACKOFF_MS, pause_ms_max), Duration::ZERO);
         loop {
             let requests = guard_requests(&transaction, operation, partitions);
             let verified = self.take_guards(&requests).await;
@@ -118,8 +120,8 @@ impl TransactionVerifier {
             if !must_retry || Instant::now() >= deadline {
                 return apply_answers(verified, answers, operation);
             }
-            self.wait_for_previous_transaction(&transaction, backoff).await;
-            backoff = (backoff * 2).min(self.retry_backoff).max(FIRST_BACKOFF);
+            self.wait_for_previous_transaction(&transaction, pause).await;
+            pause = backoff.next_delay();
         }
     }
 

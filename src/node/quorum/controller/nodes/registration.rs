@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use super::controllers::needs_registration;
 use crate::runtime::service::ControllerService;
-use kavka_client::{Backoff, ControllerChannel, warn_if_denied};
+use kavka_client::{ControllerChannel, warn_if_denied};
+use kavka_io::backoff::Backoff;
 use kavka_protocol::ApiKey;
 use kavka_telemetry::debug;
 

@@ -9,6 +9,7 @@
 //!
 //! All times are monotonic. At most one request is in flight.
 
+use kavka_io::backoff::Backoff;
 use kavka_io::clock::MonotonicMs;
 use uuid::Uuid;
 
@@ -39,8 +40,6 @@ const STARTING_INTERVAL_MS: i64 = 10;
 /// The broker asks this often whether its controlled shutdown is complete.
 const SHUTDOWN_INTERVAL_MS: i64 = 50;
 const FAILURE_BACKOFF_MIN_MS: i64 = 100;
-/// This keeps the shift that doubles the backoff from overflowing.
-const BACKOFF_DOUBLINGS_MAX: u32 = 20;
 const NO_BROKER_EPOCH: i64 = -1;
 
 #[derive(Debug, Clone)]
@@ -219,16 +218,15 @@ impl BrokerLifecycle {
     }
 
     fn heartbeat(&self, published_offset: i64) -> BrokerHeartbeatRequest {
-        BrokerHeartbeatRequest {
-            broker_id: BrokerId(self.config.broker_id),
-            broker_epoch: self.broker_epoch,
-            current_metadata_offset: published_offset,
-            want_fence: !self.ready_to_unfence,
-            want_shut_down: self.state == BrokerState::PendingControlledShutdown,
-            offline_log_dirs: self.offline_log_dirs.clone(),
-            cordoned_log_dirs: Some(self.cordoned_log_dirs.clone()),
-            unknown_tagged_fields: [(FILE_SUMMARY_TAG, self.config.file_summary.clone())].into(),
-        }
+        BrokerHeartbeatRequest::default()
+            .with_broker_id(BrokerId(self.config.broker_id))
+            .with_broker_epoch(self.broker_epoch)
+            .with_current_metadata_offset(published_offset)
+            .with_want_fence(!self.ready_to_unfence)
+            .with_want_shut_down(self.state == BrokerState::PendingControlledShutdown)
+            .with_offline_log_dirs(self.offline_log_dirs.clone())
+            .with_cordoned_log_dirs(Some(self.cordoned_log_dirs.clone()))
+            .with_unknown_tagged_fields([(FILE_SUMMARY_TAG, self.config.file_summary.clone())].into())
     }
 
     /// A good answer is the broker epoch.
@@ -400,11 +398,10 @@ impl BrokerLifecycle {
     }
 
     fn schedule_after_failure(&mut self, now_ms: MonotonicMs) {
-        let doubled =
-            FAILURE_BACKOFF_MIN_MS.saturating_mul(1_i64 << self.failures.min(BACKOFF_DOUBLINGS_MAX));
+        let backoff = Backoff::new(FAILURE_BACKOFF_MIN_MS, self.config.heartbeat_interval_ms);
+        self.next_ms = now_ms + backoff.delay_ms(self.failures);
         self.failures += 1;
         self.next_is_immediate = false;
-        self.next_ms = now_ms + doubled.min(self.config.heartbeat_interval_ms);
     }
 }
 

@@ -16,6 +16,7 @@ use super::rpc::{
 };
 use super::voters::ReplicaKey;
 use crate::RaftEndpoint;
+use kavka_io::backoff::Backoff;
 use kavka_io::clock::MonotonicMs;
 use kavka_protocol::ErrorCode;
 
@@ -26,8 +27,6 @@ const REMOTE_EPOCH_MAX: i32 = i32::MAX / 2;
 const EARLY_ELECTION_DELAY_MS: i64 = 15;
 /// Each further voter, in the order of the ids, waits this much longer. That avoids split votes.
 const EARLY_ELECTION_STAGGER_MS: i64 = 50;
-/// The random part of that wait doubles with each lost round, but at most this often.
-const BACKOFF_DOUBLINGS_MAX: u32 = 16;
 /// A voter that grants a pre-vote leaves the candidate this much time before it stands itself.
 const CANDIDATE_HEAD_START_MS: i64 = 150;
 
@@ -128,12 +127,12 @@ impl RaftNode {
         let voters_ahead = ids
             .filter(|id| *id < self.local.id && Some(*id) != self.leader_id)
             .count() as i64;
-        let doublings = self.lost_rounds.min(BACKOFF_DOUBLINGS_MAX);
-        let backoff_ms = (EARLY_ELECTION_DELAY_MS << doublings).min(self.config.election_backoff_max_ms);
+        // The random part of the wait doubles with each lost round.
+        let backoff = Backoff::new(EARLY_ELECTION_DELAY_MS, self.config.election_backoff_max_ms);
         self.now.monotonic_ms
             + EARLY_ELECTION_DELAY_MS
             + voters_ahead * EARLY_ELECTION_STAGGER_MS
-            + self.random_below(backoff_ms)
+            + self.random_below(backoff.delay_ms(self.lost_rounds))
     }
 
     pub(super) fn stand_early(&mut self) {

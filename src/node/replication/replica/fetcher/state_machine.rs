@@ -15,6 +15,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use kavka_io::backoff::Backoff;
 use kavka_io::clock::MonotonicMs;
 
 use super::response::{LeaderAnswer, LeaderResponse};
@@ -661,11 +662,8 @@ impl ReplicaFetcher {
 }
 
 impl FetcherConfig {
-    /// Doubles with each failure. The 30 only keeps the shift from overflowing.
     fn backoff_after(&self, earlier_failures: u32) -> i64 {
-        (FIRST_BACKOFF_MS << earlier_failures.min(30))
-            .min(self.backoff_ms)
-            .max(1)
+        Backoff::new(FIRST_BACKOFF_MS, self.backoff_ms.max(1)).delay_ms(earlier_failures)
     }
 }
 

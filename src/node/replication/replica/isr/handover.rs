@@ -19,6 +19,7 @@
 //! "A session" is a length of time here: this node's `broker.session.timeout.ms`. It says how long a trouble
 //! is borne, and nothing about when the controller fences a broker.
 
+use kavka_io::backoff::Backoff;
 use kavka_io::clock::MonotonicMs;
 
 pub(crate) const UNREACHABLE: &str = "its followers run but do not reach it";
@@ -31,9 +32,9 @@ const PROGRESS_TIMEOUT_MS: i64 = 60_000;
 const REPAIR_BACKOFF_MS: i64 = 3_600_000;
 /// The pause after a repair has found no space. It is short because a disk may be full only briefly. But each
 /// repair takes the replica out of the ISR, so the pause doubles up to `REPAIR_BACKOFF_MS`.
-const FIRST_REPAIR_PAUSE_MS: i64 = 10_000;
+const REPAIR_SPACE_BACKOFF: Backoff = Backoff::new(10_000, REPAIR_BACKOFF_MS);
 /// Two damaged replicas would pass the leadership to and fro. This pause doubles up to `REPAIR_BACKOFF_MS`.
-const FIRST_HANDOVER_PAUSE_MS: i64 = 10_000;
+const HANDOVER_BACKOFF: Backoff = Backoff::new(10_000, REPAIR_BACKOFF_MS);
 /// However short the session is, a write that ends within this time was only slow.
 pub(crate) const STALL_MS_MIN: i64 = 5_000;
 /// A leader waits this much longer than a session, so that a follower whose disk hangs can withdraw first.
@@ -127,20 +128,6 @@ enum HandoverPhase {
     Returning,
 }
 
-/// A pause that is twice as long each time, up to `REPAIR_BACKOFF_MS`.
-#[derive(Debug, Default)]
-struct DoublingPause {
-    until_ms: MonotonicMs,
-    length_ms: i64,
-}
-
-impl DoublingPause {
-    fn begin(&mut self, now_ms: MonotonicMs, first_length_ms: i64) {
-        self.length_ms = (2 * self.length_ms).clamp(first_length_ms, REPAIR_BACKOFF_MS);
-        self.until_ms = now_ms + self.length_ms;
-    }
-}
-
 /// A write to the log that was in progress at the last call of [`Handover::has_stalled`].
 #[derive(Debug, Clone, Copy)]
 struct ObservedWrite {
@@ -156,8 +143,11 @@ pub(crate) struct Handover {
     /// An append has found no space since the last check.
     has_refused_append: bool,
     write: Option<ObservedWrite>,
-    repair_pause: DoublingPause,
-    handover_pause: DoublingPause,
+    no_repair_before_ms: MonotonicMs,
+    no_handover_before_ms: MonotonicMs,
+    /// These two count since the last repair that succeeded.
+    repairs_without_space: u32,
+    handovers_for_damage: u32,
 }
 
 impl Handover {
@@ -198,14 +188,14 @@ impl Handover {
         let can_hand_over = can_leave && health.is_leader;
         let has_refused_append = std::mem::take(&mut self.has_refused_append);
         let blocks_appends = has_refused_append && health.is_disk_full && health.is_in_isr;
-        let may_act_on_damage = health.is_damaged && now_ms >= self.repair_pause.until_ms;
+        let may_act_on_damage = health.is_damaged && now_ms >= self.no_repair_before_ms;
         // A repair takes the replica out of the ISR, so the others must meet `min.insync.replicas` alone.
         let wants_repair = may_act_on_damage && can_leave && health.other_isr_members >= health.min_isr;
         let deadline_ms = now_ms + PROGRESS_TIMEOUT_MS;
         let withdraw = |reason| Some(HandoverAction::Withdraw { reason });
         let leave_for_repair = (Leaving { deadline_ms }, withdraw("its log is damaged"));
         let come_back = (Returning, Some(HandoverAction::Return));
-        let shuns_damage = may_act_on_damage && now_ms >= self.handover_pause.until_ms;
+        let shuns_damage = may_act_on_damage && now_ms >= self.no_handover_before_ms;
         let has_trouble =
             blocks_appends || health.is_stalled || health.is_unreachable || wants_repair || shuns_damage;
 
@@ -229,7 +219,8 @@ impl Handover {
             }
             Serving if wants_repair => leave_for_repair,
             Serving if shuns_damage && can_hand_over => {
-                self.handover_pause.begin(now_ms, FIRST_HANDOVER_PAUSE_MS);
+                self.no_handover_before_ms = now_ms + HANDOVER_BACKOFF.delay_ms(self.handovers_for_damage);
+                self.handovers_for_damage += 1;
                 (HandingOver { deadline_ms }, withdraw("its log is damaged"))
             }
             HandingOver { deadline_ms } if !can_hand_over || now_ms >= deadline_ms => come_back,
@@ -246,7 +237,7 @@ impl Handover {
             // as that of a move, can have replaced it.
             Leaving { deadline_ms } if now_ms >= deadline_ms => come_back,
             Repairing { deadline_ms } if now_ms >= deadline_ms => {
-                self.repair_pause.until_ms = now_ms + REPAIR_BACKOFF_MS;
+                self.no_repair_before_ms = now_ms + REPAIR_BACKOFF_MS;
                 come_back
             }
 
@@ -288,17 +279,18 @@ impl Handover {
     }
 
     pub fn on_repair_failed(&mut self, now_ms: MonotonicMs) {
-        self.repair_pause.until_ms = now_ms + REPAIR_BACKOFF_MS;
+        self.no_repair_before_ms = now_ms + REPAIR_BACKOFF_MS;
         self.end_repair();
     }
 
     pub fn on_repair_without_space(&mut self, now_ms: MonotonicMs) {
-        self.repair_pause.begin(now_ms, FIRST_REPAIR_PAUSE_MS);
+        self.no_repair_before_ms = now_ms + REPAIR_SPACE_BACKOFF.delay_ms(self.repairs_without_space);
+        self.repairs_without_space += 1;
         self.end_repair();
     }
 
     pub fn on_repaired(&mut self) {
-        (self.handover_pause.length_ms, self.repair_pause.length_ms) = (0, 0);
+        (self.handovers_for_damage, self.repairs_without_space) = (0, 0);
         self.end_repair();
     }
 

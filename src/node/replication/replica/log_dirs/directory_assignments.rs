@@ -19,7 +19,8 @@ use tokio::sync::Notify;
 use uuid::Uuid;
 
 use crate::isr::replica_state::UNKNOWN_BROKER_EPOCH;
-use kavka_client::{Backoff, ControllerChannel};
+use kavka_client::ControllerChannel;
+use kavka_io::backoff::Backoff;
 use kavka_io::switches::{Rule, is_off};
 use kavka_log::UnifiedLog;
 use kavka_metadata::{MetadataCache, MetadataImage};

@@ -15,6 +15,7 @@ use super::{Job, TierError, Tiering, new_segment_id, warn_of_failure};
 use crate::{Partition, ReplicaManager};
 use kavka_buckets::{StoreError, StoreResult};
 use kavka_concepts::node_report::StoreRequest;
+use kavka_io::backoff::Backoff;
 use kavka_log::{SegmentCopy, SegmentIndexes};
 use kavka_remote::events::Event;
 use kavka_remote::planner::Situation;
@@ -24,7 +25,7 @@ use kavka_telemetry::debug;
 
 const QUOTA_PAUSE: Duration = Duration::from_millis(20);
 /// The pause after a failed copy doubles, up to this many times `remote.log.manager.task.interval.ms`.
-const PAUSE_INTERVALS_MAX: u32 = 16;
+const PAUSE_INTERVALS_MAX: i64 = 16;
 
 enum CopyOutcome {
     Copied,
@@ -70,10 +71,11 @@ impl Copier {
     /// Copies until nothing is due or an error occurs. If `discard` cannot take care of a failed copy, this
     /// ends early and returns that copy, whose objects the caller must delete.
     async fn copy_while_due(&mut self, job: &Job) -> Option<Arc<RemoteSegment>> {
-        let mut pause = Duration::ZERO;
+        let interval_ms = self.tiering.interval().as_millis() as i64;
+        let mut backoff = Backoff::new(interval_ms, interval_ms.saturating_mul(PAUSE_INTERVALS_MAX));
         loop {
             match self.copy_next(job).await {
-                Ok(CopyOutcome::Copied) => pause = Duration::ZERO,
+                Ok(CopyOutcome::Copied) => backoff.reset(),
                 Ok(CopyOutcome::NothingDue) => return None,
                 Ok(CopyOutcome::Failed(failed)) => {
                     let is_taken_care_of = self.discard(&failed).await;
@@ -81,9 +83,7 @@ impl Copier {
                         return Some(failed);
                     }
                     // Each attempt leaves a segment in the catalog, which a store that is down must not fill.
-                    let interval = self.tiering.interval();
-                    pause = (pause * 2).clamp(interval, interval * PAUSE_INTERVALS_MAX);
-                    self.pause_after(&failed, pause).await;
+                    self.pause_after(&failed, backoff.next_delay()).await;
                 }
                 Err(error) => {
                     if self.leads() {

@@ -60,6 +60,7 @@ use kavka_buckets::StoreError;
 use kavka_client::ClientError;
 use kavka_config::CurrentConfig;
 use kavka_config::tiering::TierPolicy;
+use kavka_io::backoff::Backoff;
 use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_log::LogError;
 use kavka_metadata::MetadataCache;
@@ -278,14 +279,16 @@ impl Tiering {
     where
         F: Future<Output = Result<T, TierError>>,
     {
-        let mut pause = RETRY_PAUSE_MIN;
+        let mut backoff = Backoff::new(
+            RETRY_PAUSE_MIN.as_millis() as i64,
+            self.interval().as_millis() as i64,
+        );
         loop {
             match attempt().await {
                 Ok(result) => return result,
                 Err(error) => warn_of_failure(what, &error),
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(self.interval());
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 }

@@ -12,7 +12,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use tokio::time::Instant;
 
 use crate::RequestContext;
-use kavka_client::{Backoff, ClientError, ControllerChannel};
+use kavka_client::{ClientError, ControllerChannel};
+use kavka_io::backoff::Backoff;
 use kavka_protocol::messages::{EnvelopeRequest, RequestHeader, ResponseHeader};
 use kavka_protocol::records::principal::default_principal_data::DefaultPrincipalData;
 use kavka_protocol::{ApiError, ApiKey, Decodable, Encodable, ErrorCode, Request};

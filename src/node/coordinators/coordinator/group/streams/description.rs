@@ -5,6 +5,7 @@
 //! coordinator asks for it again. Kafka's coordinator does not ask again, and has none from then on.
 
 use indexmap::IndexSet;
+use kavka_io::backoff::Backoff;
 use kavka_io::clock::MonotonicMs;
 
 use super::group::StreamsGroup;
@@ -22,8 +23,7 @@ use kavka_protocol::{ApiError, Encodable, ErrorCode, StrBytes};
 /// The bound on the request that brings a description.
 pub(crate) const DESCRIPTION_BYTES_MAX: usize = 1024 * 1024;
 /// As in Kafka, the time until another member is asked doubles within these limits.
-const FIRST_BACKOFF_MS: i64 = 30_000;
-const BACKOFF_MAX_MS: i64 = 3_600_000;
+const BACKOFF: Backoff = Backoff::new(30_000, 3_600_000);
 
 /// The types of the nodes of a description.
 const SOURCE: i8 = 1;
@@ -33,9 +33,9 @@ const SINK: i8 = 3;
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct DescriptionMemory {
     pub stored: Option<TopologyDescription>,
-    /// No member is asked before this, which is `backoff_ms` after the last one was.
+    /// No member is asked before this.
     not_before_ms: MonotonicMs,
-    backoff_ms: i64,
+    times_asked: u32,
 }
 
 impl DescriptionMemory {
@@ -44,8 +44,8 @@ impl DescriptionMemory {
         if self.stored.is_some() || now_ms < self.not_before_ms {
             return false;
         }
-        self.backoff_ms = (2 * self.backoff_ms).clamp(FIRST_BACKOFF_MS, BACKOFF_MAX_MS);
-        self.not_before_ms = now_ms + self.backoff_ms;
+        self.not_before_ms = now_ms + BACKOFF.delay_ms(self.times_asked);
+        self.times_asked += 1;
         true
     }
 }
