@@ -7,7 +7,7 @@
 //! cloud               a client of `object_store` as a bucket, and the file of its credentials
 //! multipart           an upload to such a bucket
 //! clients             builds those clients from the plug-in's keys and the environment: `s3`, `gcs`, `azure`
-//! s3_identity         finds the credentials for S3
+//! s3_identity         chooses the credentials for S3
 //! address             whether a request to S3 has the bucket in its path or in its host
 //! connector           gives the clients kavka's trust in certificates; `routes` chooses their proxies
 //! secrets             are taken out of the clients' errors

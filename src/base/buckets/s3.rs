@@ -11,8 +11,9 @@ use object_store::{Attribute, Attributes, ClientConfigKey};
 use super::address::Address;
 use super::clients::{Client, Recipe, flag_of, header_text, retries, unusable};
 use super::connector::Connector;
-use super::s3_identity::{Source, source_of};
+use super::s3_identity;
 use kavka_config::ConfigError;
+use kavka_security::aws::Source;
 use kavka_security::aws::environment::{domain_of, token_endpoint, wants_dual_stack, wants_fips};
 use kavka_telemetry::warn;
 
@@ -20,7 +21,7 @@ const REGION: &str = "storage.s3.region";
 const ASSUMED_REGION: &str = "us-east-1";
 
 pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
-    let credential_source = source_of(recipe)?;
+    let credential_source = s3_identity::source_of(recipe)?;
     let region = region_of(recipe)?;
     let keys = &recipe.settings.keys;
     let endpoint = setting_or_variable(
@@ -33,7 +34,7 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
         // `Styles` sets the endpoint of S3, so of the endpoints only that of the token service is passed on.
         let is_for_s3_endpoint = name.starts_with("AWS_ENDPOINT") && name != "AWS_ENDPOINT_URL_STS";
         // `admits` refuses the variables that would make `object_store` choose other credentials.
-        if credential_source.admits(name) && !is_for_s3_endpoint {
+        if s3_identity::admits(credential_source.as_ref(), name) && !is_for_s3_endpoint {
             builder = builder.with_config(key, text);
         }
     }
@@ -61,16 +62,19 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
         attributes.insert(Attribute::StorageClass, header_text(class)?.into());
     }
     let (mut secrets, mut credentials_file) = (recipe.secrets(), None);
-    if let Source::Keys(credential, file) = &credential_source {
+    if let Some(Source::Keys(credential, file)) = &credential_source {
         secrets.add(&credential.key_id);
-        secrets.add(&credential.secret_key);
+        secrets.add(&credential.secret);
         if let Some(token) = &credential.token {
             secrets.add(token);
         }
         credentials_file = file.clone();
     }
     let styles = Styles::of(recipe, region, endpoint)?;
-    let address = styles.address(&recipe.bucket, credential_source.apply(recipe, builder));
+    let address = styles.address(
+        &recipe.bucket,
+        s3_identity::apply(credential_source, recipe, builder),
+    );
     Ok(Client {
         address: address.map_err(|error| unusable(&secrets, &error))?,
         attributes,

@@ -1,6 +1,4 @@
-//! Gets credentials from the first source that has some: an access key in the variables or in the JVM's
-//! options, a web identity, a profile, the container, or the instance. A source that is set up and fails ends
-//! the search, because the next one would be another identity.
+//! Fetches credentials from their source, and assumes a role with them.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::{Duration, UNIX_EPOCH};
@@ -9,12 +7,9 @@ use serde_json::Value;
 use ureq::http::{Request, Uri, request};
 use ureq::{Agent, Proxy};
 
-use super::environment::{
-    CONTAINER_TOKEN_FILE, CREDENTIAL_PROPERTIES, CREDENTIAL_VARIABLES, Environment, FULL_URI, RELATIVE_URI,
-    is_switched_on, setting, token_endpoint,
-};
-use super::profile::Profile;
+use super::environment::{CONTAINER_TOKEN_FILE, Environment, token_endpoint};
 use super::signature::Call;
+use super::source::{Source, WebIdentity};
 use crate::https_client;
 use kavka_config::ConfigError;
 
@@ -28,7 +23,7 @@ const ANSWER_BYTES_MAX: u64 = 1 << 20;
 
 /// It has no `Debug`, because it holds secrets.
 #[derive(Clone)]
-pub(crate) struct Credentials {
+pub struct Credentials {
     pub key_id: String,
     pub secret: String,
     pub token: Option<String>,
@@ -38,16 +33,24 @@ pub(crate) struct Credentials {
 
 /// No text in here may quote a URL or an answer, which hold secrets.
 #[derive(Debug, Clone, thiserror::Error)]
-pub(crate) enum CredentialsError {
+pub enum CredentialsError {
     #[error(transparent)]
     Config(#[from] ConfigError),
-    #[error("the id and the secret of an access key must be given together")]
-    HalfKey,
-    #[error("kavka cannot use the {1} of the AWS profile {0:?}")]
+    #[error("the id or the secret of an access key is missing in {0}")]
+    HalfKey(&'static str),
+    #[error("the access key in {0} has a space or a character outside of ASCII")]
+    OddKey(&'static str),
+    #[error(
+        "kavka cannot use the {1} of the AWS profile {0:?}. Give it an access key or a web identity, or set \
+         AWS_CONFIG_FILE and AWS_SHARED_CREDENTIALS_FILE to files without that line"
+    )]
     UnusableProfile(String, &'static str),
     #[error("the AWS profile {0:?} has no access key")]
     EmptyProfile(String),
-    #[error("no variable or profile has any, and AWS_EC2_METADATA_DISABLED forbids the instance's role")]
+    #[error(
+        "no variable or profile has any, and AWS_EC2_METADATA_DISABLED or -Daws.disableEc2Metadata \
+         forbids the instance's role"
+    )]
     NoSource,
     #[error("{CONTAINER} needs an https:// URL, unless it is on loopback or at the address of ECS or EKS")]
     ExposedContainer,
@@ -59,57 +62,15 @@ pub(crate) enum CredentialsError {
     Malformed(&'static str),
 }
 
-pub(crate) type Found<T = Credentials> = Result<T, CredentialsError>;
+pub type Found<T = Credentials> = Result<T, CredentialsError>;
 
-pub(crate) fn of_first_source(environment: &dyn Environment, profile: &Profile, region: &str) -> Found {
-    if let Some(keys) = of_keys(CREDENTIAL_VARIABLES.map(|name| environment.variable(name)))? {
-        return Ok(keys);
+pub(crate) fn fetch(source: Source, environment: &dyn Environment, region: &str) -> Found {
+    match source {
+        Source::Keys(credentials, _) => Ok(credentials),
+        Source::WebIdentity(identity) => of_web_identity(environment, &identity, region),
+        Source::Container(url) => of_container(environment, &url),
+        Source::Instance(url) => of_instance(url.as_deref().unwrap_or("http://169.254.169.254")),
     }
-    let properties = CREDENTIAL_PROPERTIES.map(|name| environment.property(name));
-    if let Some(keys) = of_keys(properties.each_ref().map(Option::as_deref))? {
-        return Ok(keys);
-    }
-    if let Some(file) = setting(
-        environment,
-        "aws.webIdentityTokenFile",
-        "AWS_WEB_IDENTITY_TOKEN_FILE",
-    ) && let Some(role) = setting(environment, "aws.roleArn", "AWS_ROLE_ARN")
-    {
-        return of_web_identity(environment, &file, &role, region);
-    }
-    match of_profile(profile) {
-        Err(CredentialsError::EmptyProfile(name)) if name == "default" => {}
-        found => return found,
-    }
-    match (environment.variable(RELATIVE_URI), environment.variable(FULL_URI)) {
-        (Some(path), _) => of_container(environment, &format!("http://169.254.170.2{path}")),
-        (None, Some(url)) => of_container(environment, url),
-        (None, None) => of_instance(environment),
-    }
-}
-
-fn of_keys(texts: [Option<&str>; 3]) -> Found<Option<Credentials>> {
-    match texts.map(|text| Some(text?.trim().to_owned()).filter(|text| !text.is_empty())) {
-        [Some(key_id), Some(secret), token] => Ok(Some(Credentials {
-            key_id,
-            secret,
-            token,
-            expires_ms: None,
-        })),
-        [None, None, _] => Ok(None),
-        _ => Err(CredentialsError::HalfKey),
-    }
-}
-
-pub(crate) fn of_profile(profile: &Profile) -> Found {
-    if let Some(key) = profile.unusable_key() {
-        return Err(CredentialsError::UnusableProfile(profile.name.clone(), key));
-    }
-    if let Some(keys) = of_keys(CREDENTIAL_VARIABLES.map(|key| profile.in_credentials(key)))? {
-        return Ok(keys);
-    }
-    of_keys(CREDENTIAL_VARIABLES.map(|key| profile.in_config(key)))?
-        .ok_or_else(|| CredentialsError::EmptyProfile(profile.name.clone()))
 }
 
 fn read_token(path: &str) -> Result<String, ConfigError> {
@@ -119,15 +80,17 @@ fn read_token(path: &str) -> Result<String, ConfigError> {
     })
 }
 
-fn of_web_identity(environment: &dyn Environment, file: &str, role: &str, region: &str) -> Found {
-    let session = setting(environment, "aws.roleSessionName", "AWS_ROLE_SESSION_NAME");
-    let token = read_token(file)?;
+fn of_web_identity(environment: &dyn Environment, identity: &WebIdentity, region: &str) -> Found {
+    let token = read_token(&identity.token_file)?;
     let form = form_urlencoded::Serializer::new(String::new())
         .extend_pairs([
             ("Action", "AssumeRoleWithWebIdentity"),
             STS_VERSION,
-            ("RoleArn", role),
-            ("RoleSessionName", session.as_deref().unwrap_or(SESSION_NAME)),
+            ("RoleArn", &identity.role),
+            (
+                "RoleSessionName",
+                identity.session_name.as_deref().unwrap_or(SESSION_NAME),
+            ),
             ("WebIdentityToken", token.trim()),
         ])
         .finish();
@@ -203,13 +166,7 @@ fn of_container(environment: &dyn Environment, url: &str) -> Found {
     of_answer(CONTAINER, &ask(CONTAINER, request, None)?)
 }
 
-fn of_instance(environment: &dyn Environment) -> Found {
-    if is_switched_on(environment, "aws.disableEc2Metadata", "AWS_EC2_METADATA_DISABLED") {
-        return Err(CredentialsError::NoSource);
-    }
-    let names = ["AWS_METADATA_ENDPOINT", "AWS_EC2_METADATA_SERVICE_ENDPOINT"];
-    let named = names.iter().find_map(|name| environment.variable(name));
-    let url = named.unwrap_or("http://169.254.169.254").trim_end_matches('/');
+fn of_instance(url: &str) -> Found {
     let begin =
         Request::put(format!("{url}/latest/api/token")).header("X-aws-ec2-metadata-token-ttl-seconds", "60");
     let session = ask(INSTANCE, begin, Some(""))?;

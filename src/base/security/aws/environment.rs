@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 pub const CREDENTIAL_VARIABLES: [&str; 3] =
     ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
 pub const CREDENTIAL_PROPERTIES: [&str; 3] = ["aws.accessKeyId", "aws.secretAccessKey", "aws.sessionToken"];
-pub const RELATIVE_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
-pub const FULL_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
 pub const CONTAINER_TOKEN_FILE: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
 /// The regions that begin like this do not lie under `amazonaws.com`.
 const DOMAINS: [(&str, &str); 2] = [("cn-", "amazonaws.com.cn"), ("eusc-", "amazonaws.eu")];
@@ -34,7 +32,7 @@ pub fn setting(environment: &dyn Environment, property: &str, variable: &str) ->
 }
 
 /// Amazon's library takes no other word than `true` for a switch.
-pub fn is_switched_on(environment: &dyn Environment, property: &str, variable: &str) -> bool {
+pub(super) fn is_switched_on(environment: &dyn Environment, property: &str, variable: &str) -> bool {
     setting(environment, property, variable).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
 }
 

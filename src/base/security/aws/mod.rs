@@ -1,12 +1,19 @@
 //! An identity at Amazon Web Services.
 //!
-//! Tiered storage and the login to MSK both find theirs through `environment` and `profile`. The login then
-//! fetches its `credentials` and makes its `signature` here. For tiered storage, `object_store` does that,
-//! which is too large for every crate to wait for.
+//! ```text
+//! source        the one search for credentials, in `environment` and `profile`
+//! credentials   fetches them from a source, or assumes a role
+//! signature     signs a URL with them
+//! ```
+//!
+//! The login to MSK uses all of this. The client of S3 only searches here, and lets `object_store` fetch and
+//! sign, so that those requests take the store's proxies too.
 
 pub(crate) mod credentials;
 pub mod environment;
 pub mod profile;
 pub(crate) mod signature;
+mod source;
 
-pub use credentials::is_safe_for_token;
+pub use credentials::{Credentials, CredentialsError, Found, is_safe_for_token};
+pub use source::{Source, WEB_IDENTITY_SETTINGS, WebIdentity};

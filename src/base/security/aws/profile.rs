@@ -119,12 +119,12 @@ impl Profile {
         }
     }
 
-    pub fn in_credentials(&self, key: &str) -> Option<&str> {
+    pub(super) fn in_credentials(&self, key: &str) -> Option<&str> {
         value_in(&self.credentials.as_ref()?.text, &self.name, key)
     }
 
     /// In this file, only the default profile may lack the word `profile` before its name.
-    pub fn in_config(&self, key: &str) -> Option<&str> {
+    pub(crate) fn in_config(&self, key: &str) -> Option<&str> {
         let text = &self.config.as_ref()?.text;
         match value_in(text, &format!("profile {}", self.name), key) {
             None if self.name == "default" => value_in(text, "default", key),

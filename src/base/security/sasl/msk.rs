@@ -15,7 +15,8 @@ use super::mechanism::{ClientExchange, ClientMechanism, SaslError};
 use super::module_options::{ModuleOptions, non_blank};
 use super::oauthbearer::message;
 use super::{SaslClient, jaas};
-use crate::aws::credentials::{self, Credentials, Found, Role};
+use crate::aws::Source;
+use crate::aws::credentials::{self, Credentials, CredentialsError, Found, Role};
 use crate::aws::environment::{Environment, setting, variables};
 use crate::aws::profile::Profile;
 use crate::aws::signature::Call;
@@ -192,12 +193,21 @@ impl Login {
         found
     }
 
+    /// A source that is set up only in part ends the search, because the next one would be another identity.
+    fn source(&self) -> Found<Source> {
+        let profile = self.profile();
+        if self.option("awsProfileName").is_some() {
+            return Source::of_profile(&profile, &Err)?.ok_or(CredentialsError::EmptyProfile(profile.name));
+        }
+        Source::first(self, &profile, &|error| match error {
+            CredentialsError::EmptyProfile(name) if name == "default" => Ok(()),
+            error => Err(error),
+        })
+    }
+
     fn search(&self, region: &str, now_ms: i64) -> Found {
         let region = self.option("awsStsRegion").unwrap_or(region);
-        let own = match self.option("awsProfileName") {
-            Some(_) => credentials::of_profile(&self.profile())?,
-            None => credentials::of_first_source(self, &self.profile(), region)?,
-        };
+        let own = credentials::fetch(self.source()?, self, region)?;
         let Some(arn) = self.option("awsRoleArn") else {
             return Ok(own);
         };
