@@ -1,4 +1,4 @@
-"""Kafka's requests and responses as Python dictionaries, by the schemas that kavka itself is generated from.
+"""Kafka's requests and responses as Python dictionaries, by the schemas with which kavka itself checks them.
 
     connection = Connection("127.0.0.1:9092")
     answer = connection.ask("EndTxn", 5, transactionalId="t", producerId=1, producerEpoch=0, committed=True)

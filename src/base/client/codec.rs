@@ -1,6 +1,7 @@
 //! Encodes requests, decodes responses and chooses the version in which both travel. Pure.
 //!
-//! The frames here have a header and a body, but no size prefix.
+//! The frames here have a header and a body, but no size prefix. The generic functions are compiled for each
+//! request in each crate that sends it, so they leave all but the body to plain ones.
 
 use bytes::{Bytes, BytesMut};
 
@@ -43,13 +44,28 @@ pub(super) fn encode_into<R: Request>(
     correlation_id: i32,
     client_id: Option<StrBytes>,
 ) -> Result<(), ClientError> {
-    RequestHeader::default()
-        .with_request_api_key(R::KEY)
-        .with_request_api_version(version)
-        .with_correlation_id(correlation_id)
-        .with_client_id(client_id)
-        .encode(frame, R::header_version(version))
-        .and_then(|()| request.encode(frame, version))
+    let header_version = R::header_version(version);
+    encode_header(frame, header_version, R::KEY, version, correlation_id, client_id)?;
+    request
+        .encode(frame, version)
+        .map_err(ClientError::invalid_request)
+}
+
+fn encode_header(
+    frame: &mut BytesMut,
+    header_version: i16,
+    key: i16,
+    version: i16,
+    correlation_id: i32,
+    client_id: Option<StrBytes>,
+) -> Result<(), ClientError> {
+    let mut header = RequestHeader::default();
+    header.request_api_key = key;
+    header.request_api_version = version;
+    header.correlation_id = correlation_id;
+    header.client_id = client_id;
+    header
+        .encode(frame, header_version)
         .map_err(ClientError::invalid_request)
 }
 
@@ -59,32 +75,40 @@ pub fn decode_response<R: Request>(
     version: i16,
     correlation_id: i32,
 ) -> Result<R::Response, ClientError> {
-    let header = ResponseHeader::decode(&mut frame, R::Response::header_version(version))
-        .map_err(ClientError::invalid_response)?;
-    if header.correlation_id != correlation_id {
-        return Err(ClientError::invalid_response("it belongs to another request"));
-    }
-    // The decoder reserves memory for any array length that it reads, so the lengths are checked first.
-    if let Some(layout) = layout::response(R::KEY) {
-        layout
-            .check(version, &frame)
-            .map_err(ClientError::invalid_response)?;
-    }
+    let header_version = R::Response::header_version(version);
+    check_response(&mut frame, header_version, R::KEY, version, correlation_id)?;
     R::Response::decode(&mut frame, version).map_err(ClientError::invalid_response)
 }
 
-/// Returns the highest stable version up to `max_version` that this node knows and the other one serves.
+/// Takes the header off the front of `frame`, and checks it and the body.
+fn check_response(
+    frame: &mut Bytes,
+    header_version: i16,
+    key: i16,
+    version: i16,
+    correlation_id: i32,
+) -> Result<(), ClientError> {
+    let header = ResponseHeader::decode(frame, header_version).map_err(ClientError::invalid_response)?;
+    if header.correlation_id != correlation_id {
+        return Err(ClientError::invalid_response("it belongs to another request"));
+    }
+    // The decoder reserves memory for elements that may not be there, so the lengths are checked first.
+    if let Some(layout) = layout::response(key) {
+        layout
+            .check(version, frame)
+            .map_err(ClientError::invalid_response)?;
+    }
+    Ok(())
+}
+
+/// Returns the highest version up to `max_version` that this node knows and the other one serves.
 pub(super) fn choose_version(key: i16, max_version: i16, served: &[ApiVersion]) -> Result<i16, ClientError> {
     let own = ApiKey::from_code(key)
         .ok_or_else(|| ClientError::invalid_request("its API key is unknown"))?
         .info();
-    let own_stable_max = match own.latest_version_unstable {
-        true => own.max_version - 1,
-        false => own.max_version,
-    };
     if let Some(theirs) = served.iter().find(|api| api.api_key == key) {
         let lowest = own.min_version.max(theirs.min_version);
-        let highest = max_version.min(own_stable_max).min(theirs.max_version);
+        let highest = max_version.min(own.max_version).min(theirs.max_version);
         if lowest <= highest {
             return Ok(highest);
         }

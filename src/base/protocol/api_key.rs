@@ -1,4 +1,4 @@
-//! The API keys of Kafka 4.4 with their versions. `api/table.rs` says which of them kavka serves.
+//! The API keys of Kafka 4.4 with their stable versions. `api/table.rs` says which of them kavka serves.
 
 use std::ops::RangeInclusive;
 
@@ -10,7 +10,6 @@ pub struct ApiKeyInfo {
     pub max_version: i16,
     /// `i16::MAX` if no version is flexible.
     pub first_flexible_version: i16,
-    pub latest_version_unstable: bool,
     pub on_broker: bool,
     pub on_controller: bool,
     /// A broker passes the request on to the active controller.

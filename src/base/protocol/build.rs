@@ -1,5 +1,5 @@
-//! Generates Rust from `schemas` into `OUT_DIR`: the record types, the RPC types that the kafka-protocol
-//! crate lacks, the API key and error code enums, and static layouts of every message.
+//! Generates Rust from `schemas` into `OUT_DIR`: the record types, the list of the RPC types, the API key and
+//! error code enums, and static layouts of every message.
 //!
 //! The generated code leans on `wire.rs`; nothing is generated that a function there can do.
 
@@ -25,7 +25,7 @@ fn main() {
             panic!("{name}: {error}");
         }
     };
-    write("messages.rs", codegen::types::messages(&rpcs));
+    write("messages.rs", codegen::tables::messages(&rpcs));
     write("records.rs", codegen::types::records(&records));
     write("layouts.rs", codegen::tables::layouts(&rpcs, &records));
     write("api_keys.rs", codegen::tables::api_keys(&rpcs));

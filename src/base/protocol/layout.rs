@@ -13,7 +13,7 @@ pub use failures::{Failure, Named, visit_failures};
 pub use text::request_text;
 
 use super::java_text;
-use super::wire::{LengthWidth, WireError};
+use super::wire::{LengthWidth, WireError, not_in_version};
 
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
@@ -316,12 +316,14 @@ impl<'a> LayoutWalk<'a> {
             let length_at = self.position();
             let length = self.unsigned_varint()? as usize;
             let value = self.take(length)?;
-            let known = fields
-                .iter()
-                .find(|field| field.tag == Some(tag) && within(field.versions, self.version));
-            if let Some(field) = known {
-                self.tagged_value(field, length_at, value)?;
+            let Some(field) = fields.iter().find(|field| field.tag == Some(tag)) else {
+                continue;
+            };
+            // Kafka and the decoder also refuse the tag of another version.
+            if !within(field.versions, self.version) {
+                return Err(not_in_version(field.name, self.version));
             }
+            self.tagged_value(field, length_at, value)?;
         }
         Ok(())
     }
@@ -364,12 +366,13 @@ impl<'a> LayoutWalk<'a> {
                 self.skip(length)
             }
             Kind::Struct(fields) if nullable => {
-                // A signed byte comes before a nullable struct. If it is negative, the struct is null.
-                let null_marker = self.take(1)?[0] as i8;
-                if null_marker < 0 {
-                    Ok(())
-                } else {
-                    self.fields(fields)
+                // A signed byte comes before a nullable struct. Kafka reads a struct unless the byte is
+                // negative, but the decoder only after a 1. After any other byte it would read the struct as
+                // the following fields, whose lengths would then be unchecked.
+                match self.take(1)?[0] as i8 {
+                    ..=-1 => Ok(()),
+                    1 => self.fields(fields),
+                    marker => Err(WireError::BadNullMarker(marker)),
                 }
             }
             Kind::Struct(fields) => self.fields(fields),

@@ -1,10 +1,11 @@
 //! Requests, responses, records, API keys and error codes. This layer does no I/O.
 //!
-//! Types come from the kafka-protocol crate where it has Kafka 4.4's versions. `build.rs` generates the rest
-//! from `schemas/`, with the same `Encodable` and `Decodable` traits.
+//! Requests and responses are the types of the kafka-protocol crate. `build.rs` generates the types of
+//! records from `schemas/`, with the same `Encodable` and `Decodable` traits.
 //!
-//! Bytes from outside must pass [`layout::Layout::check`] first. The crate's decoders reserve whatever an
-//! array length says, so five bytes could ask for gigabytes. The readers of `by_hand` check as they read.
+//! Bytes from outside must pass [`layout::Layout::check`] first. The crate's decoders reserve an element for
+//! each byte that is left if an array length says so, which can be gigabytes. The readers of `by_hand` check
+//! as they read.
 
 mod api_error;
 mod api_key;
@@ -39,7 +40,6 @@ mod prelude {
     pub(super) use super::records::UnknownRecord;
     pub(super) use super::wire::*;
     pub(super) use bytes::{Buf, Bytes};
-    pub(super) use kafka_protocol::messages::{BrokerId, GroupId, ProducerId, TopicName, TransactionalId};
     pub(super) use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
     pub(super) use kafka_protocol::protocol::{Decodable, Encodable, Message, StrBytes, VersionRange};
     pub(super) use std::collections::BTreeMap;

@@ -2,6 +2,7 @@
 //! version.
 
 use super::layout::{self, Field, Kind, Layout};
+use super::messages::{BrokerHeartbeatRequest, StreamsGroupHeartbeatRequest};
 use super::test_messages::Random;
 use super::{ApiKey, ErrorCode, Message, VersionRange, WireError};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -40,7 +41,7 @@ fn every_rpc_type_covers_exactly_the_versions_of_kafka_4_4() {
         .collect();
     assert!(
         wrong.is_empty(),
-        "add to GENERATED_RPCS in codegen/mod.rs: {wrong:?}"
+        "rpc.schema and kafka-protocol differ: {wrong:?}"
     );
 }
 
@@ -214,13 +215,42 @@ fn string_that_gets_too_long_for_an_answer_is_refused() {
 
 #[test]
 fn request_that_promises_a_huge_array_is_refused_by_the_check() {
-    // Metadata v1: an array length of 2^31 - 1 and nothing behind it. The crate's decoder would reserve
-    // gigabytes.
+    // Metadata v1: an array length of 2^31 - 1 and nothing behind it.
     let error = layout::check_request(3, 1, &i32::MAX.to_be_bytes()).unwrap_err();
     assert!(matches!(error, WireError::ImpossibleCount { .. }), "{error}");
     // v12: the same as a varint.
     let error = layout::check_request(3, 12, &[0xff, 0xff, 0xff, 0xff, 0x0f]).unwrap_err();
     assert!(matches!(error, WireError::BadLength(_)), "{error}");
+}
+
+#[test]
+fn nullable_struct_that_the_decoder_would_read_otherwise_is_refused_by_the_check() {
+    let key = ApiKey::StreamsGroupHeartbeat.code();
+    let request = StreamsGroupHeartbeatRequest::default().with_topology(Some(Default::default()));
+    let mut body = BytesMut::new();
+    request.encode(&mut body, 0).unwrap();
+    let at = layout::request(key)
+        .unwrap()
+        .position_of("Topology", 0, &body)
+        .unwrap();
+    for marker in [0, 2] {
+        body[at] = marker as u8;
+        assert_eq!(
+            layout::check_request(key, 0, &body),
+            Err(WireError::BadNullMarker(marker))
+        );
+    }
+}
+
+#[test]
+fn tag_of_a_later_version_is_refused_by_the_check() {
+    let key = ApiKey::BrokerHeartbeat.code();
+    let request = BrokerHeartbeatRequest::default().with_cordoned_log_dirs(Some(Vec::new()));
+    let mut body = BytesMut::new();
+    request.encode(&mut body, 2).unwrap();
+    assert!(layout::check_request(key, 2, &body).is_ok());
+    let error = layout::check_request(key, 1, &body).unwrap_err();
+    assert!(matches!(error, WireError::NotInVersion { .. }), "{error}");
 }
 
 #[test]

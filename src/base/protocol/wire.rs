@@ -1,10 +1,9 @@
-//! Kafka's primitive encodings, with which the generated types read and write themselves.
+//! Kafka's primitive encodings, with which the generated records read and write themselves.
 //!
 //! A length is checked against the remaining bytes before anything is reserved. `v` is the message's version,
 //! and `flexible` means that it uses compact lengths and tagged fields (KIP-482).
 
 use bytes::{BufMut, Bytes};
-use kafka_protocol::messages::{BrokerId, GroupId, ProducerId, TopicName, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -21,6 +20,8 @@ pub enum WireError {
     ImpossibleCount { count: usize, left: usize },
     #[error("null where it is not allowed")]
     UnexpectedNull,
+    #[error("the byte {0} says neither that a struct is null nor that it is present")]
+    BadNullMarker(i8),
     #[error("a string is not UTF-8")]
     NotUtf8,
     #[error("a varint is too long")]
@@ -399,28 +400,6 @@ impl<T: Wire> Wire for Vec<T> {
     }
 }
 
-/// A newtype of kafka-protocol is encoded like the value that it wraps.
-macro_rules! newtype {
-    ($($outer:ident: $inner:ty),*) => { $(
-        impl Wire for $outer {
-            fn write(&self, w: &mut dyn Sink, v: i16, flexible: bool) -> WireResult<()> {
-                self.0.write(w, v, flexible)
-            }
-            fn read(r: &mut Reader, v: i16, flexible: bool) -> WireResult<Self> {
-                <$inner>::read(r, v, flexible).map($outer)
-            }
-            fn write_null(w: &mut dyn Sink, flexible: bool) {
-                <$inner>::write_null(w, flexible)
-            }
-            fn read_nullable(r: &mut Reader, v: i16, flexible: bool) -> WireResult<Option<Self>> {
-                Ok(<$inner>::read_nullable(r, v, flexible)?.map($outer))
-            }
-        }
-    )* };
-}
-
-newtype!(TopicName: StrBytes, GroupId: StrBytes, TransactionalId: StrBytes, BrokerId: i32, ProducerId: i64);
-
 /// Writes the tagged fields of a struct in the order of their tags, known and unknown ones merged.
 pub(crate) struct TagWriter<'a> {
     w: &'a mut dyn Sink,
@@ -556,24 +535,4 @@ macro_rules! message {
     };
 }
 
-/// Key and header versions of a generated request and its response.
-macro_rules! rpc {
-    ($request:ident, $response:ident, $key:literal, $request_flexible:literal, $response_flexible:literal) => {
-        impl HeaderVersion for $request {
-            fn header_version(version: i16) -> i16 {
-                if version >= $request_flexible { 2 } else { 1 }
-            }
-        }
-        impl HeaderVersion for $response {
-            fn header_version(version: i16) -> i16 {
-                if version >= $response_flexible { 1 } else { 0 }
-            }
-        }
-        impl Request for $request {
-            const KEY: i16 = $key;
-            type Response = $response;
-        }
-    };
-}
-
-pub(crate) use {message, rpc, struct_nulls};
+pub(crate) use {message, struct_nulls};

@@ -124,22 +124,18 @@ impl TransactionalProducer {
     }
 
     fn commit_offset(&self, cluster: &Cluster, committed_offset: i64) {
-        let partitions = vec![TxnOffsetCommitRequestPartition {
-            committed_offset,
-            ..Default::default()
-        }];
-        let request = TxnOffsetCommitRequest {
-            transactional_id: self.name.clone(),
-            group_id: group(GROUP),
-            producer_id: self.id,
-            producer_epoch: self.epoch,
-            topics: vec![TxnOffsetCommitRequestTopic {
-                name: topic::name(TOPIC),
-                partitions,
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let partitions =
+            vec![TxnOffsetCommitRequestPartition::default().with_committed_offset(committed_offset)];
+        let request = TxnOffsetCommitRequest::default()
+            .with_transactional_id(self.name.clone())
+            .with_group_id(group(GROUP))
+            .with_producer_id(self.id)
+            .with_producer_epoch(self.epoch)
+            .with_topics(vec![
+                TxnOffsetCommitRequestTopic::default()
+                    .with_name(topic::name(TOPIC))
+                    .with_partitions(partitions),
+            ]);
         ask_coordinator(cluster, GROUP_METADATA_TOPIC, |client| {
             client.call(5, &request).topics[0].partitions[0].error_code
         });

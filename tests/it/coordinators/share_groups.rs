@@ -273,7 +273,7 @@ impl Member {
 fn acquired(partition: &PartitionData) -> Vec<(i64, i64, i16)> {
     assert_eq!(partition.error_code, 0);
     let mut sent = BTreeSet::new();
-    for (_, batch) in Batches::of_bytes(&partition.records).map(Result::unwrap) {
+    for (_, batch) in Batches::of_bytes(partition.records.as_ref().unwrap()).map(Result::unwrap) {
         assert!(crc_is_valid(&batch));
         sent.extend(records_of(&batch).unwrap().map(|record| record.unwrap().offset));
     }
@@ -601,7 +601,7 @@ fn record_limit_sends_only_the_acquired_records_of_a_large_batch() {
         a.send_fetch(0);
         let partition = a.receive_partition();
         assert_eq!(acquired(&partition), [(first, first + 9, 1)]);
-        let values = records_of(&partition.records)
+        let values = records_of(partition.records.as_ref().unwrap())
             .unwrap()
             .map(|record| topic::value_of(&record.unwrap()));
         assert!(

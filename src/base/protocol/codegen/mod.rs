@@ -4,31 +4,6 @@ pub mod schema;
 pub mod tables;
 pub mod types;
 
-/// The kafka-protocol crate lacks some of Kafka 4.4's versions of these RPCs. They are generated in all
-/// versions, so that no message has two types. A test compares the other RPCs with the schema.
-pub const GENERATED_RPCS: &[&str] = &[
-    "ListOffsets",
-    "OffsetCommit",
-    "OffsetFetch",
-    "ApiVersions",
-    "InitProducerId",
-    "WriteTxnMarkers",
-    "TxnOffsetCommit",
-    "DescribeLogDirs",
-    "DeleteGroups",
-    "BrokerHeartbeat",
-    "ShareFetch",
-    "ShareAcknowledge",
-    "AddRaftVoter",
-    "WriteShareGroupState",
-    "ReadShareGroupStateSummary",
-    "StreamsGroupHeartbeat",
-    "StreamsGroupDescribe",
-    "DescribeShareGroupOffsets",
-    "StreamsGroupTopologyDescriptionUpdate",
-    "UnregisterController",
-];
-
 /// Turns `TopicData` into `topic_data`, and spells irregular names as the kafka-protocol crate does.
 pub fn snake(name: &str) -> String {
     let mut out = String::new();
@@ -39,11 +14,7 @@ pub fn snake(name: &str) -> String {
         }
         out.extend(letter.to_lowercase());
     }
-    match out.as_str() {
-        "type" => "_type".into(),
-        "match" => "_match".into(),
-        _ => out,
-    }
+    if out == "type" { "_type".into() } else { out }
 }
 
 /// A word begins at a capital after a non-capital (`Topic|Data`), at the last capital of a run before a small

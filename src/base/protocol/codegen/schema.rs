@@ -76,8 +76,6 @@ pub struct SchemaField {
     /// A version that lacks the field drops its value. Otherwise a value other than the default is an error.
     pub ignorable: bool,
     pub default: Option<String>,
-    /// Kafka's `entityType`, such as `topicName` or `brokerId`.
-    pub entity: Option<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -97,7 +95,6 @@ pub struct MessageSchema {
     pub listeners: Vec<String>,
     /// The part of Kafka that defines the message, such as `group-coordinator`. It may be empty.
     pub module: String,
-    pub latest_version_unstable: bool,
     /// The message itself first, then its structs in order of appearance.
     pub structs: Vec<Struct>,
 }
@@ -141,18 +138,17 @@ fn parse_field(line: &str) -> SchemaField {
         tag: None,
         ignorable: false,
         default: None,
-        entity: None,
     };
     for word in words {
         match word.split_once('=') {
             None if word == "ignorable" => field.ignorable = true,
-            // The generated code makes no use of these two options.
+            // The generated code makes no use of these three options.
             None if word == "mapkey" || word == "zerocopy" => {}
+            Some(("entity", _)) => {}
             Some(("nullable", versions)) => field.nullable = Versions::parse(versions),
             // "None" means that there is no default. A default of null is written "null".
             Some(("default", "None")) => {}
             Some(("default", value)) => field.default = Some(value.into()),
-            Some(("entity", name)) => field.entity = Some(name.into()),
             // The only field-level override is in the request header, which is not generated.
             Some(("flexible", "none")) => {}
             // `tag=1@12+` means the tag 1, in the versions from 12 on.
@@ -185,12 +181,10 @@ fn parse_head(line: &str) -> MessageSchema {
         flexible: Versions::NONE,
         listeners: Vec::new(),
         module: String::new(),
-        latest_version_unstable: false,
         structs: Vec::new(),
     };
     for word in words {
         match word.split_once('=') {
-            None if word == "latest-unstable" => message.latest_version_unstable = true,
             Some(("key", key)) => {
                 message.key = Some(key.parse().unwrap_or_else(|_| panic!("bad key: `{line}`")))
             }

@@ -132,6 +132,16 @@ pub fn layouts(rpcs: &[MessageSchema], records: &[MessageSchema]) -> String {
     out
 }
 
+/// Re-exports each request and response from kafka-protocol, with the module of its structs.
+pub fn messages(rpcs: &[MessageSchema]) -> String {
+    let mut out = String::new();
+    for message in rpcs.iter().filter(|message| message.kind != "header") {
+        let (module, name) = (snake(&message.name), &message.name);
+        line!(out, "pub use kafka_protocol::messages::{{{module}, {name}}};");
+    }
+    out
+}
+
 /// The `ApiKey` enum and its table.
 pub fn api_keys(rpcs: &[MessageSchema]) -> String {
     let requests: Vec<(&str, &MessageSchema)> = rpcs
@@ -154,9 +164,8 @@ pub fn api_keys(rpcs: &[MessageSchema]) -> String {
         line!(
             out,
             "ApiKeyInfo {{ key: ApiKey::{name}, name: \"{name}\", min_version: {min}, max_version: {max}, first_flexible_version: {}, \
-             latest_version_unstable: {}, on_broker: {}, on_controller: {}, forwardable: {} }},",
+             on_broker: {}, on_controller: {}, forwardable: {} }},",
             first_flexible(message),
-            message.latest_version_unstable,
             message.listeners.iter().any(|listener| listener == "broker"),
             message.listeners.iter().any(|listener| listener == "controller"),
             FORWARDABLE.contains(&key)

@@ -1,4 +1,4 @@
-//! Emits the structs with their encoding and decoding, and the enums over records.
+//! Emits the structs of records with their encoding and decoding, and the enums over records.
 //!
 //! In the emitted code, `v` is the version, `w` the sink, `r` the reader and `m` the message being read.
 //! `t` reads one tagged field, and a flag like `t3` says whether the field with the tag 3 is written. The
@@ -7,51 +7,39 @@
 //! The `emit_` functions append to `out`. The methods of `MessageField` return Rust expressions as text.
 
 use super::schema::{MessageSchema, SchemaField, Struct, Type, Versions};
-use super::{GENERATED_RPCS, snake};
+use super::snake;
 use std::fmt::Write as _;
 
 const PRELUDE: &str = "#[allow(unused_imports)] use crate::prelude::*;\n";
 /// The first flexible version of a message that has none.
 const NEVER_FLEXIBLE: i16 = i16::MAX;
 
-/// A field with an entity type gets kafka-protocol's newtype in an RPC, and a plain value in a record.
-#[derive(Clone, Copy, PartialEq)]
-enum Style {
-    Rpc,
-    Record,
-}
-
 macro_rules! line {
     ($out:expr, $($arg:tt)*) => { let _ = writeln!($out, $($arg)*); };
 }
 
-fn primitive(name: &str, entity: Option<&str>, style: Style) -> &'static str {
-    match (name, entity) {
-        ("string", Some("topicName")) if style == Style::Rpc => "TopicName",
-        ("string", Some("groupId")) if style == Style::Rpc => "GroupId",
-        ("string", Some("transactionalId")) if style == Style::Rpc => "TransactionalId",
-        ("int32", Some("brokerId")) if style == Style::Rpc => "BrokerId",
-        ("int64", Some("producerId")) if style == Style::Rpc => "ProducerId",
-        ("string", _) => "StrBytes",
-        ("bool", _) => "bool",
-        ("int8", _) => "i8",
-        ("int16", _) => "i16",
-        ("uint16", _) => "u16",
-        ("int32", _) => "i32",
-        ("uint32", _) => "u32",
-        ("int64", _) => "i64",
-        ("float64", _) => "f64",
-        ("bytes" | "records", _) => "Bytes",
-        ("uuid", _) => "Uuid",
+fn primitive(name: &str) -> &'static str {
+    match name {
+        "string" => "StrBytes",
+        "bool" => "bool",
+        "int8" => "i8",
+        "int16" => "i16",
+        "uint16" => "u16",
+        "int32" => "i32",
+        "uint32" => "u32",
+        "int64" => "i64",
+        "float64" => "f64",
+        "bytes" => "Bytes",
+        "uuid" => "Uuid",
         _ => panic!("no Rust type for {name}"),
     }
 }
 
-fn bare_type(kind: &Type, entity: Option<&str>, style: Style) -> String {
+fn bare_type(kind: &Type) -> String {
     match kind {
-        Type::Primitive(name) => primitive(name, entity, style).into(),
+        Type::Primitive(name) => primitive(name).into(),
         Type::Struct(name) => name.clone(),
-        Type::Array(element) => format!("Vec<{}>", bare_type(element, entity, style)),
+        Type::Array(element) => format!("Vec<{}>", bare_type(element)),
     }
 }
 
@@ -63,24 +51,22 @@ struct MessageField<'a> {
     /// The Rust type is an `Option`, because some version allows null.
     optional: bool,
     valid: Versions,
-    style: Style,
 }
 
 impl<'a> MessageField<'a> {
-    fn new(field: &'a SchemaField, valid: Versions, style: Style) -> Option<MessageField<'a>> {
+    fn new(field: &'a SchemaField, valid: Versions) -> Option<MessageField<'a>> {
         let versions = field.versions.intersect(valid);
         if versions.is_empty() {
             return None;
         }
         let optional = !field.nullable.intersect(versions).is_empty();
-        let bare = bare_type(&field.kind, field.entity.as_deref(), style);
+        let bare = bare_type(&field.kind);
         Some(MessageField {
             schema: field,
             name: snake(&field.name),
             rust_type: if optional { format!("Option<{bare}>") } else { bare },
             optional,
             valid,
-            style,
         })
     }
 
@@ -103,12 +89,11 @@ impl<'a> MessageField<'a> {
         let Type::Primitive(name) = &self.schema.kind else {
             return "Default::default()".into();
         };
-        let rust = primitive(name, self.schema.entity.as_deref(), self.style);
+        let rust = primitive(name);
         match (rust, self.schema.default.as_deref()) {
             (_, None) | (_, Some("\"\"")) => "Default::default()".into(),
             ("bool", Some(value)) => value.to_lowercase(),
             ("StrBytes", Some(value)) => format!("StrBytes::from_static_str({value})"),
-            ("BrokerId" | "ProducerId", Some(value)) => format!("{rust}({value})"),
             (_, Some(value)) => value.into(),
         }
     }
@@ -134,7 +119,7 @@ impl<'a> MessageField<'a> {
         }
         match &self.schema.kind {
             Type::Array(_) => format!("!self.{name}.is_empty()"),
-            Type::Primitive(kind) if matches!(kind.as_str(), "string" | "bytes" | "records") => {
+            Type::Primitive(kind) if matches!(kind.as_str(), "string" | "bytes") => {
                 format!("!self.{name}.is_empty()")
             }
             Type::Primitive(kind) if kind == "bool" => match self.bare_default().as_str() {
@@ -145,7 +130,6 @@ impl<'a> MessageField<'a> {
             Type::Struct(kind) => format!("self.{name} != {kind}::default()"),
             // The rest are numbers. Without a default in the schema, theirs is 0.
             Type::Primitive(_) => match (self.rust_type.as_str(), self.bare_default().as_str()) {
-                ("BrokerId" | "ProducerId", "Default::default()") => format!("self.{name}.0 != 0"),
                 ("f64", "Default::default()") => format!("self.{name} != 0.0"),
                 (_, "Default::default()") => format!("self.{name} != 0"),
                 (_, value) => format!("self.{name} != {value}"),
@@ -221,20 +205,6 @@ fn emit_definition(out: &mut String, name: &str, fields: &[MessageField], has_ta
         line!(out, "unknown_tagged_fields: BTreeMap::new(),");
     }
     line!(out, "}}\n}}\n}}");
-}
-
-fn emit_with_methods(out: &mut String, name: &str, fields: &[MessageField]) {
-    line!(out, "impl {name} {{");
-    for field in fields {
-        // A field that is named like a keyword has an underscore in front: `_type` gets `with_type`.
-        let (name, bare) = (&field.name, field.name.trim_start_matches('_'));
-        line!(
-            out,
-            "pub fn with_{bare}(mut self, value: {}) -> Self {{ self.{name} = value; self }}",
-            field.rust_type
-        );
-    }
-    line!(out, "}}");
 }
 
 /// Emits `impl Wire`, the encoding and decoding of a struct. `struct_nulls!` adds the methods for a struct in
@@ -375,17 +345,14 @@ fn emit_read(out: &mut String, fields: &[MessageField], with_tag: &[(u32, &Messa
     line!(out, "Ok(m)\n}}");
 }
 
-fn emit_structs(out: &mut String, message: &MessageSchema, style: Style) {
+fn emit_structs(out: &mut String, message: &MessageSchema) {
     let has_tags = !message.flexible.intersect(message.versions).is_empty();
     for Struct { name, fields } in &message.structs {
         let fields: Vec<MessageField> = fields
             .iter()
-            .filter_map(|field| MessageField::new(field, message.versions, style))
+            .filter_map(|field| MessageField::new(field, message.versions))
             .collect();
         emit_definition(out, name, &fields, has_tags);
-        if style == Style::Rpc {
-            emit_with_methods(out, name, &fields);
-        }
         emit_wire(out, name, &fields, has_tags);
     }
     let first_flexible = if has_tags {
@@ -397,59 +364,14 @@ fn emit_structs(out: &mut String, message: &MessageSchema, style: Style) {
     line!(out, "message!({}, {min}, {max}, {first_flexible});", message.name);
 }
 
-fn emit_module(out: &mut String, message: &MessageSchema, style: Style) {
+fn emit_module(out: &mut String, message: &MessageSchema) {
     let name = snake(&message.name);
     line!(
         out,
         "#[allow(unused_variables, unused_mut, clippy::all)]\npub mod {name} {{\n{PRELUDE}"
     );
-    emit_structs(out, message, style);
+    emit_structs(out, message);
     line!(out, "}}\npub use {name}::{};", message.name);
-}
-
-/// Generates the types of [`GENERATED_RPCS`], and re-exports the others from kafka-protocol.
-pub fn messages(rpcs: &[MessageSchema]) -> String {
-    let mut out = String::new();
-    for request in rpcs.iter().filter(|message| message.kind == "request") {
-        let name = request.name.trim_end_matches("Request");
-        let response_name = format!("{name}Response");
-        if GENERATED_RPCS.contains(&name) {
-            let Some(response) = rpcs.iter().find(|message| message.name == response_name) else {
-                panic!("{response_name} is missing")
-            };
-            emit_rpc(&mut out, name, request, response);
-        } else {
-            for full in [format!("{name}Request"), response_name] {
-                line!(
-                    out,
-                    "pub use kafka_protocol::messages::{{{}, {full}}};",
-                    snake(&full)
-                );
-            }
-        }
-    }
-    out
-}
-
-fn emit_rpc(out: &mut String, name: &str, request: &MessageSchema, response: &MessageSchema) {
-    emit_module(out, request, Style::Rpc);
-    emit_module(out, response, Style::Rpc);
-    let first_flexible = |message: &MessageSchema| match message.flexible.is_empty() {
-        true => NEVER_FLEXIBLE,
-        false => message.flexible.min,
-    };
-    // An ApiVersions response never has a flexible header, because the client does not know the version yet
-    // (KIP-511).
-    let response_flexible = match name {
-        "ApiVersions" => NEVER_FLEXIBLE,
-        _ => first_flexible(response),
-    };
-    line!(
-        out,
-        "rpc!({name}Request, {name}Response, {}, {}, {response_flexible});",
-        request.key.unwrap_or(-1),
-        first_flexible(request)
-    );
 }
 
 /// The record's module under `protocol::records`, or `None` if the record is not generated.
@@ -597,7 +519,7 @@ pub fn records(records: &[MessageSchema]) -> String {
             .collect();
         line!(out, "pub mod {family} {{\n{PRELUDE}");
         for message in &members {
-            emit_module(&mut out, message, Style::Record);
+            emit_module(&mut out, message);
         }
         match family {
             "metadata" => emit_record_enum(&mut out, "MetadataRecord", "Record", &members),

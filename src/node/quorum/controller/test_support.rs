@@ -217,12 +217,10 @@ impl Fixture {
 
     /// A heartbeat of a broker that has read everything and knows its epoch.
     pub fn heartbeat_request(&self, broker_id: i32) -> BrokerHeartbeatRequest {
-        BrokerHeartbeatRequest {
-            broker_id: BrokerId(broker_id),
-            broker_epoch: self.state.image().cluster.broker_epoch(broker_id).unwrap(),
-            current_metadata_offset: self.state.latest_offset(),
-            ..BrokerHeartbeatRequest::default()
-        }
+        BrokerHeartbeatRequest::default()
+            .with_broker_id(BrokerId(broker_id))
+            .with_broker_epoch(self.state.image().cluster.broker_epoch(broker_id).unwrap())
+            .with_current_metadata_offset(self.state.latest_offset())
     }
 
     pub(crate) fn unfence(&mut self, broker_id: i32) -> Vec<VersionedRecord> {
@@ -246,10 +244,7 @@ impl Fixture {
         &mut self,
         broker_id: i32,
     ) -> (Vec<VersionedRecord>, BrokerHeartbeatResponse) {
-        let request = BrokerHeartbeatRequest {
-            want_shut_down: true,
-            ..self.heartbeat_request(broker_id)
-        };
+        let request = self.heartbeat_request(broker_id).with_want_shut_down(true);
         self.heartbeat(request).unwrap()
     }
 

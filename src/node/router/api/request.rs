@@ -97,8 +97,8 @@ fn unsigned_varint(frame: &mut Bytes) -> Option<u32> {
     None
 }
 
-/// Checks the body against the schema of its API first. The decoder would otherwise reserve memory for any
-/// length that a client claims.
+/// Checks the body against the schema of its API first. The decoder would otherwise reserve memory for
+/// elements that a client only claims.
 pub fn decode<T: Decodable>(api_key: ApiKey, version: i16, body: Bytes) -> Result<T, RequestError> {
     let mut body = checked_body(api_key, version, body)?;
     T::decode(&mut body, version).map_err(|error| unreadable(api_key, version, &error))

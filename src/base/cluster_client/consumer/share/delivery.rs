@@ -152,11 +152,11 @@ mod delivery_test {
     use crate::consumer::records::records_test::{batch, fetched};
 
     fn delivery() -> Delivery {
-        let range = |first_offset, last_offset| AcquiredRecords {
-            first_offset,
-            last_offset,
-            delivery_count: 2,
-            ..Default::default()
+        let range = |first_offset, last_offset| {
+            AcquiredRecords::default()
+                .with_first_offset(first_offset)
+                .with_last_offset(last_offset)
+                .with_delivery_count(2)
         };
         let batches = [batch(&[0, 1, 2, 4, 5, 6, 7], |_| {})];
         Delivery::new(1, fetched(&batches, 0..i64::MAX), vec![range(7, 9), range(1, 5)])

@@ -176,45 +176,41 @@ impl<'a> Session<'a> {
         }
         // The consumer reads one topic, so any partition gives its id.
         let &(topic_id, _) = wanted.first()?;
-        let partitions = wanted.iter().map(|(_, partition_index)| FetchPartition {
-            partition_index: *partition_index,
-            ..Default::default()
+        let partitions = wanted
+            .iter()
+            .map(|(_, partition_index)| FetchPartition::default().with_partition_index(*partition_index));
+        let forgotten = self.partitions.difference(wanted).map(|(topic_id, index)| {
+            ForgottenTopic::default()
+                .with_topic_id(*topic_id)
+                .with_partitions(vec![*index])
         });
-        let forgotten = self
-            .partitions
-            .difference(wanted)
-            .map(|(topic_id, index)| ForgottenTopic {
-                topic_id: *topic_id,
-                partitions: vec![*index],
-                ..Default::default()
-            });
         let is_limited = state.records_left.is_some();
         let takes_turns = is_limited
             && state
                 .led_partitions()
                 .any(|partition| partition.leader != self.leader);
-        Some(ShareFetchRequest {
-            group_id: Some(self.consumer.group.group_id()),
-            member_id: Some(text(&self.consumer.member_id)),
-            share_session_epoch: self.epoch,
-            max_wait_ms: match takes_turns {
-                true => settings.fetch_max_wait_ms.min(TURN_WAIT_MS),
-                false => settings.fetch_max_wait_ms,
-            },
-            min_bytes: settings.fetch_min_bytes,
-            max_bytes: settings.fetch_max_bytes,
-            max_records,
-            batch_size: max_records,
-            // 1 (`record_limit`) makes `max_records` strict. With 0 the leader acquires whole batches.
-            share_acquire_mode: settings.limits_acquired_records.unwrap_or(is_limited).into(),
-            topics: vec![FetchTopic {
-                topic_id,
-                partitions: partitions.collect(),
-                ..Default::default()
-            }],
-            forgotten_topics_data: forgotten.collect(),
-            ..Default::default()
-        })
+        Some(
+            ShareFetchRequest::default()
+                .with_group_id(Some(self.consumer.group.group_id()))
+                .with_member_id(Some(text(&self.consumer.member_id)))
+                .with_share_session_epoch(self.epoch)
+                .with_max_wait_ms(match takes_turns {
+                    true => settings.fetch_max_wait_ms.min(TURN_WAIT_MS),
+                    false => settings.fetch_max_wait_ms,
+                })
+                .with_min_bytes(settings.fetch_min_bytes)
+                .with_max_bytes(settings.fetch_max_bytes)
+                .with_max_records(max_records)
+                .with_batch_size(max_records)
+                // 1 (`record_limit`) makes `max_records` strict. With 0 the leader acquires whole batches.
+                .with_share_acquire_mode(settings.limits_acquired_records.unwrap_or(is_limited).into())
+                .with_topics(vec![
+                    FetchTopic::default()
+                        .with_topic_id(topic_id)
+                        .with_partitions(partitions.collect()),
+                ])
+                .with_forgotten_topics_data(forgotten.collect()),
+        )
     }
 
     /// Moves the session's epoch on. After a failure of a whole request, the next fetch opens a new session.
@@ -234,7 +230,8 @@ impl<'a> Session<'a> {
             result = result.and(check(answer.error_code, answer.error_message.as_ref()));
             if !answer.acquired_records.is_empty() {
                 let partition = TopicPartition::new(self.consumer.topic.as_str(), answer.partition_index);
-                let (bytes, checks_crcs) = (answer.records, self.consumer.settings.checks_crcs);
+                let bytes = answer.records.unwrap_or_default();
+                let checks_crcs = self.consumer.settings.checks_crcs;
                 let all_offsets = 0..i64::MAX;
                 let fetched = Fetched::new(partition, all_offsets, bytes, checks_crcs)?;
                 state
@@ -270,23 +267,21 @@ impl<'a> Session<'a> {
         if !partitions.is_empty()
             && let Some(&(topic_id, _)) = self.partitions.first()
         {
-            topics.push(AcknowledgeTopic {
-                topic_id,
-                partitions,
-                ..Default::default()
-            });
+            topics.push(
+                AcknowledgeTopic::default()
+                    .with_topic_id(topic_id)
+                    .with_partitions(partitions),
+            );
         }
         let acknowledges_nothing = topics.is_empty();
         if acknowledges_nothing && epoch != CLOSING_EPOCH {
             return Ok(());
         }
-        let request = ShareAcknowledgeRequest {
-            group_id: Some(self.consumer.group.group_id()),
-            member_id: Some(text(&self.consumer.member_id)),
-            share_session_epoch: epoch,
-            topics,
-            ..Default::default()
-        };
+        let request = ShareAcknowledgeRequest::default()
+            .with_group_id(Some(self.consumer.group.group_id()))
+            .with_member_id(Some(text(&self.consumer.member_id)))
+            .with_share_session_epoch(epoch)
+            .with_topics(topics);
         let (cluster, wait_ms) = (&self.consumer.cluster, 0);
         let response = send_to_broker(cluster, self.leader, &mut self.peer, wait_ms, |_| request).await;
         let response = response.and_then(|response| {
@@ -303,17 +298,13 @@ impl<'a> Session<'a> {
 }
 
 fn request_entry_of((partition_index, runs): (i32, Vec<AcknowledgedRun>)) -> AcknowledgePartition {
-    let batches = runs
-        .into_iter()
-        .map(|(first_offset, last_offset, kind)| AcknowledgementBatch {
-            first_offset,
-            last_offset,
-            acknowledge_types: vec![kind as i8],
-            ..Default::default()
-        });
-    AcknowledgePartition {
-        partition_index,
-        acknowledgement_batches: batches.collect(),
-        ..Default::default()
-    }
+    let batches = runs.into_iter().map(|(first_offset, last_offset, kind)| {
+        AcknowledgementBatch::default()
+            .with_first_offset(first_offset)
+            .with_last_offset(last_offset)
+            .with_acknowledge_types(vec![kind as i8])
+    });
+    AcknowledgePartition::default()
+        .with_partition_index(partition_index)
+        .with_acknowledgement_batches(batches.collect())
 }

@@ -182,20 +182,20 @@ impl GroupRequest<'_> {
     async fn write(&self, peer: &mut Peer) -> Result<Answers, ClientError> {
         let request = |version| {
             let to_wire = |partition, operation: &StateOperation| match operation {
-                StateOperation::Write(update) => Some(write::PartitionData {
-                    partition,
-                    state_epoch: update.state_epoch,
-                    leader_epoch: update.leader_epoch,
-                    start_offset: update.start_offset,
-                    // Version 0 cannot encode this field, so there it must keep its default, -1.
-                    delivery_complete_count: if version >= 1 {
-                        update.delivery_complete_count
-                    } else {
-                        -1
-                    },
-                    state_batches: update.batches.iter().map(Into::into).collect(),
-                    ..Default::default()
-                }),
+                StateOperation::Write(update) => Some(
+                    write::PartitionData::default()
+                        .with_partition(partition)
+                        .with_state_epoch(update.state_epoch)
+                        .with_leader_epoch(update.leader_epoch)
+                        .with_start_offset(update.start_offset)
+                        // Version 0 cannot encode this field, so there it must keep its default, -1.
+                        .with_delivery_complete_count(if version >= 1 {
+                            update.delivery_complete_count
+                        } else {
+                            -1
+                        })
+                        .with_state_batches(update.batches.iter().map(Into::into).collect()),
+                ),
                 _ => None,
             };
             request!(self, WriteShareGroupStateRequest, write::WriteStateData, to_wire)

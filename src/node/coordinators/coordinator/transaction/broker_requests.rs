@@ -48,25 +48,23 @@ pub(super) struct MarkerEntry {
 
 impl MarkerEntry {
     fn to_wire(&self, version: i16) -> WritableTxnMarker {
-        let topics = by_topic(&self.partitions).map(|(name, partition_indexes)| WritableTxnMarkerTopic {
-            name: TopicName(name),
-            partition_indexes,
-            ..Default::default()
+        let topics = by_topic(&self.partitions).map(|(name, partition_indexes)| {
+            WritableTxnMarkerTopic::default()
+                .with_name(TopicName(name))
+                .with_partition_indexes(partition_indexes)
         });
-        WritableTxnMarker {
-            producer_id: ProducerId(self.end.producer.producer_id),
-            producer_epoch: self.end.producer.producer_epoch,
-            transaction_result: self.end.committed,
-            topics: topics.collect(),
-            coordinator_epoch: self.end.coordinator_epoch,
+        WritableTxnMarker::default()
+            .with_producer_id(ProducerId(self.end.producer.producer_id))
+            .with_producer_epoch(self.end.producer.producer_epoch)
+            .with_transaction_result(self.end.committed)
+            .with_topics(topics.collect())
+            .with_coordinator_epoch(self.end.coordinator_epoch)
             // The field exists from version 2 of the request. Before that it must keep its default.
-            transaction_version: if version >= 2 {
+            .with_transaction_version(if version >= 2 {
                 self.end.transaction_version as i8
             } else {
                 0
-            },
-            ..Default::default()
-        }
+            })
     }
 }
 
@@ -94,9 +92,9 @@ impl RequestEntry for MarkerEntry {
         timeout: Duration,
         entries: &[Self],
     ) -> Result<HashMap<i64, PartitionErrors>, ClientError> {
-        let request = |version| WriteTxnMarkersRequest {
-            markers: entries.iter().map(|entry| entry.to_wire(version)).collect(),
-            ..Default::default()
+        let request = |version| {
+            WriteTxnMarkersRequest::default()
+                .with_markers(entries.iter().map(|entry| entry.to_wire(version)).collect())
         };
         let response = peer.send(timeout, request).await?;
         let mut answers = HashMap::with_capacity(response.markers.len());

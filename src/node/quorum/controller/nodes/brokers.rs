@@ -285,12 +285,10 @@ impl ControllerState {
         if next == BrokerControlState::ControlledShutdown {
             effects.push(ControllerEffect::ControlledShutdown { broker_id });
         }
-        let response = BrokerHeartbeatResponse {
-            is_caught_up: request.current_metadata_offset >= register_offset,
-            is_fenced: next.is_fenced(),
-            should_shut_down: next == BrokerControlState::ShutdownNow,
-            ..BrokerHeartbeatResponse::default()
-        };
+        let response = BrokerHeartbeatResponse::default()
+            .with_is_caught_up(request.current_metadata_offset >= register_offset)
+            .with_is_fenced(next.is_fenced())
+            .with_should_shut_down(next == BrokerControlState::ShutdownNow);
         Ok(ControllerResult::of(records, response).with_effects(effects))
     }
 

@@ -163,10 +163,7 @@ fn feature_that_the_broker_does_not_name_must_be_off() {
 #[test]
 fn heartbeat_before_registration_or_of_another_epoch_is_stale() {
     let mut fixture = Fixture::with_brokers(1);
-    let request = BrokerHeartbeatRequest {
-        broker_id: BrokerId(5),
-        ..BrokerHeartbeatRequest::default()
-    };
+    let request = BrokerHeartbeatRequest::default().with_broker_id(BrokerId(5));
     assert_eq!(
         fixture.heartbeat(request).unwrap_err(),
         ApiError::new(

@@ -276,12 +276,10 @@ async fn broker(service: &ControllerService) -> i64 {
         .register_broker(&context(), registration(1, 1))
         .await
         .unwrap();
-    let heartbeat = kavka_protocol::messages::BrokerHeartbeatRequest {
-        broker_id: BrokerId(1),
-        broker_epoch: response.broker_epoch,
-        current_metadata_offset: i64::MAX,
-        ..Default::default()
-    };
+    let heartbeat = kavka_protocol::messages::BrokerHeartbeatRequest::default()
+        .with_broker_id(BrokerId(1))
+        .with_broker_epoch(response.broker_epoch)
+        .with_current_metadata_offset(i64::MAX);
     let answer = service
         .broker_heartbeat(&context(), heartbeat, &Default::default())
         .await
@@ -492,11 +490,9 @@ fn heartbeat_that_waits_past_its_deadline_behind_long_work_keeps_the_session() {
                 deadline_ms: Some(MonotonicMs::at(-1)),
                 ..context()
             };
-            let request = kavka_protocol::messages::BrokerHeartbeatRequest {
-                broker_id: BrokerId(1),
-                broker_epoch,
-                ..Default::default()
-            };
+            let request = kavka_protocol::messages::BrokerHeartbeatRequest::default()
+                .with_broker_id(BrokerId(1))
+                .with_broker_epoch(broker_epoch);
             waiting
                 .broker_heartbeat(&context, request, &Default::default())
                 .await
@@ -1074,16 +1070,16 @@ async fn remote_broker<const LISTENERS: usize>(
         request.listeners[index].host = text("127.0.0.1");
         request.listeners[index].port = sockets[index].local_addr().unwrap().port();
     }
-    let heartbeat = kavka_protocol::messages::BrokerHeartbeatRequest {
-        broker_id: BrokerId(id),
-        broker_epoch: service
-            .register_broker(&context(), request)
-            .await
-            .unwrap()
-            .broker_epoch,
-        current_metadata_offset: i64::MAX,
-        ..Default::default()
-    };
+    let heartbeat = kavka_protocol::messages::BrokerHeartbeatRequest::default()
+        .with_broker_id(BrokerId(id))
+        .with_broker_epoch(
+            service
+                .register_broker(&context(), request)
+                .await
+                .unwrap()
+                .broker_epoch,
+        )
+        .with_current_metadata_offset(i64::MAX);
     let connection = OnceLock::new();
     service
         .broker_heartbeat(&context(), heartbeat, &connection)

@@ -31,12 +31,10 @@ fn config() -> BrokerLifecycleConfig {
 }
 
 fn answer(is_caught_up: bool, is_fenced: bool, should_shut_down: bool) -> BrokerHeartbeatResponse {
-    BrokerHeartbeatResponse {
-        is_caught_up,
-        is_fenced,
-        should_shut_down,
-        ..BrokerHeartbeatResponse::default()
-    }
+    BrokerHeartbeatResponse::default()
+        .with_is_caught_up(is_caught_up)
+        .with_is_fenced(is_fenced)
+        .with_should_shut_down(should_shut_down)
 }
 
 fn heartbeat(action: Action) -> BrokerHeartbeatRequest {

@@ -70,13 +70,13 @@ pub async fn handle(
         if is_repeated {
             repeats.add(topics.iter().map(|topic| topic.partitions.len()).sum())?;
         }
-        groups.push(DescribedGroup {
-            group_id,
-            topics,
-            error_code,
-            error_message,
-            ..Default::default()
-        });
+        groups.push(
+            DescribedGroup::default()
+                .with_group_id(group_id)
+                .with_topics(topics)
+                .with_error_code(error_code)
+                .with_error_message(error_message),
+        );
     }
     let mut response = DescribeShareGroupOffsetsResponse::default().with_groups(groups);
     if request.unknown_tagged_fields.contains_key(&IN_FLIGHT_TAG) {
@@ -182,14 +182,12 @@ impl GroupDescriber<'_> {
         }
         // The results are in the order of the lookups, so each topic takes the next ones.
         let mut described = join_all(lookups).await.into_iter();
-        let topics = topics
-            .into_iter()
-            .map(|(topic_id, (name, partitions))| DescribedTopic {
-                topic_name: TopicName(name),
-                topic_id,
-                partitions: described.by_ref().take(partitions.len()).collect(),
-                ..Default::default()
-            });
+        let topics = topics.into_iter().map(|(topic_id, (name, partitions))| {
+            DescribedTopic::default()
+                .with_topic_name(TopicName(name))
+                .with_topic_id(topic_id)
+                .with_partitions(described.by_ref().take(partitions.len()).collect())
+        });
         topics.collect()
     }
 
@@ -231,16 +229,13 @@ impl GroupDescriber<'_> {
 /// Gives each partition of `topic` no start offset, and the error of `result` if it has one.
 fn without_state(topic: AskedTopic, result: Result<(), ApiError>) -> DescribedTopic {
     let (error_code, message) = error_fields(&result);
-    let partitions = topic
-        .partitions
-        .into_iter()
-        .map(|partition_index| DescribedPartition {
-            partition_index,
-            start_offset: NO_OFFSET,
-            error_code,
-            error_message: message.clone(),
-            ..Default::default()
-        });
+    let partitions = topic.partitions.into_iter().map(|partition_index| {
+        DescribedPartition::default()
+            .with_partition_index(partition_index)
+            .with_start_offset(NO_OFFSET)
+            .with_error_code(error_code)
+            .with_error_message(message.clone())
+    });
     DescribedTopic::default()
         .with_topic_name(topic.topic_name)
         .with_partitions(partitions.collect())

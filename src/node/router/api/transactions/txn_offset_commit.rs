@@ -51,10 +51,7 @@ pub async fn handle(
 }
 
 fn response(answer: CommitResults<TxnOffsetCommitResponseTopic>) -> TxnOffsetCommitResponse {
-    TxnOffsetCommitResponse {
-        topics: answer.topics,
-        ..Default::default()
-    }
+    TxnOffsetCommitResponse::default().with_topics(answer.topics)
 }
 
 /// Verifies the group's partition with the transaction coordinator, and then commits the offsets.
@@ -120,9 +117,6 @@ fn adapt_for_old_producers(
 impl ErrorResponse<TxnOffsetCommitRequest> for TxnOffsetCommitResponse {
     fn error_response(_: &RequestContext, request: &TxnOffsetCommitRequest, error: &ApiError) -> Self {
         let topics = request.topics.iter();
-        Self {
-            topics: topics.map(|topic| topic.failed(error.code)).collect(),
-            ..Default::default()
-        }
+        Self::default().with_topics(topics.map(|topic| topic.failed(error.code)).collect())
     }
 }

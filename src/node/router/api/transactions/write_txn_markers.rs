@@ -97,27 +97,22 @@ impl MarkerResults {
     fn add(&mut self, producer_id: ProducerId, partition: &TopicPartition, error: ErrorCode) {
         let producers = &mut self.value.markers;
         let producer = *self.producers.entry(producer_id.0).or_insert_with(|| {
-            producers.push(WritableTxnMarkerResult {
-                producer_id,
-                ..Default::default()
-            });
+            producers.push(WritableTxnMarkerResult::default().with_producer_id(producer_id));
             producers.len() - 1
         });
         let topics = &mut producers[producer].topics;
         let key = (producer, partition.topic.clone());
         let topic = *self.topics.entry(key).or_insert_with(|| {
-            topics.push(WritableTxnMarkerTopicResult {
-                name: TopicName(StrBytes::from_string(partition.topic.to_string())),
-                ..Default::default()
-            });
+            topics.push(
+                WritableTxnMarkerTopicResult::default()
+                    .with_name(TopicName(StrBytes::from_string(partition.topic.to_string()))),
+            );
             topics.len() - 1
         });
         let partitions = &mut topics[topic].partitions;
-        let result = WritableTxnMarkerPartitionResult {
-            partition_index: partition.partition,
-            error_code: error.code(),
-            ..Default::default()
-        };
+        let result = WritableTxnMarkerPartitionResult::default()
+            .with_partition_index(partition.partition)
+            .with_error_code(error.code());
         // Of two markers for one partition, the response reports the last.
         match self.partitions.entry((producer, topic, partition.partition)) {
             Entry::Occupied(place) => partitions[*place.get()] = result,

@@ -411,7 +411,7 @@ impl Member {
     ) -> Vec<i64> {
         let mut ledger = self.ledger.borrow_mut();
         let is_excused = has_lost(&self.client.invariants.borrow());
-        let batches = Vec::from_iter(StoredBatch::all_in(&answer.records));
+        let batches = Vec::from_iter(StoredBatch::all_in(answer.records.as_ref().unwrap()));
         // A fault can flip a bit in a segment. The headers of a damaged answer do not prove what was sent.
         let is_damaged = !batches.iter().all(StoredBatch::is_intact);
         let ranges = answer.acquired_records.iter();

@@ -156,11 +156,11 @@ impl GroupShard {
                     ..Default::default()
                 };
                 let written = writer.write(&topic.name, partition.partition_index, value);
-                results.partitions.push(TxnOffsetCommitResponsePartition {
-                    partition_index: partition.partition_index,
-                    error_code: written.map_err(for_version)?,
-                    ..Default::default()
-                });
+                results.partitions.push(
+                    TxnOffsetCommitResponsePartition::default()
+                        .with_partition_index(partition.partition_index)
+                        .with_error_code(written.map_err(for_version)?),
+                );
             }
             response.topics.push(results);
         }

@@ -12,24 +12,18 @@ const PRODUCER: ProducerIdAndEpoch = ProducerIdAndEpoch {
 };
 
 fn request(group: &str, offset: i64) -> TxnOffsetCommitRequest {
-    let partition = TxnOffsetCommitRequestPartition {
-        committed_offset: offset,
-        committed_leader_epoch: -1,
-        ..Default::default()
-    };
-    let topic = TxnOffsetCommitRequestTopic {
-        name: TopicName(text("t")),
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    TxnOffsetCommitRequest {
-        group_id: GroupId(text(group)),
-        producer_id: ProducerId(PRODUCER.producer_id),
-        producer_epoch: PRODUCER.producer_epoch,
-        generation_id_or_member_epoch: -1,
-        topics: vec![topic],
-        ..Default::default()
-    }
+    let partition = TxnOffsetCommitRequestPartition::default()
+        .with_committed_offset(offset)
+        .with_committed_leader_epoch(-1);
+    let topic = TxnOffsetCommitRequestTopic::default()
+        .with_name(TopicName(text("t")))
+        .with_partitions(vec![partition]);
+    TxnOffsetCommitRequest::default()
+        .with_group_id(GroupId(text(group)))
+        .with_producer_id(ProducerId(PRODUCER.producer_id))
+        .with_producer_epoch(PRODUCER.producer_epoch)
+        .with_generation_id_or_member_epoch(-1)
+        .with_topics(vec![topic])
 }
 
 /// Commits, and replays as the runtime does.
