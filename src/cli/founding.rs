@@ -153,7 +153,7 @@ fn past_in(
     address: &Address,
     cluster_id: &str,
 ) -> Result<QuorumPast, CliError> {
-    // Apache Kafka and earlier releases do not know the question, and count as members of a quorum.
+    // Apache Kafka does not know the question, and counts as a member of a quorum.
     let Some((past, id)) = answer_in(response) else {
         return Ok(QuorumPast::Member);
     };

@@ -268,15 +268,14 @@ async fn check_controller(node: &Cluster) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Asks the node for its own verdict, by a tagged field of kavka's in ApiVersions. Apache Kafka and earlier
-/// releases do not answer that, so for them the other checks must do.
+/// Asks the node for its own verdict, by a tagged field of kavka's in ApiVersions. Apache Kafka does not
+/// answer that, so for it the other checks must do.
 async fn check_node_itself(node: &Cluster, question: HealthQuestion) -> Result<(), CliError> {
     let request = |_| question.add_to(api_versions_request());
     let response = if_served(node.call(Route::Any, request, Ok).await)?;
     match response.as_ref().and_then(HealthQuestion::answer_in) {
         None if question.must_be_ready => refuse!(
-            "the node does not say whether it is ready; for Apache Kafka or an earlier release, use \
-             `kavka check --wait-in-sync`"
+            "the node does not say whether it is ready; for Apache Kafka, use `kavka check --wait-in-sync`"
         ),
         None => Ok(()),
         Some(verdict) => verdict.map_err(CliError),

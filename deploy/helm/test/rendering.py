@@ -43,7 +43,7 @@ RELEASED: list[tuple[Values, str]] = [
     ({"config": {"kavka.remote.storage.url": S3["url"], SECRET_KEY: "${env:KEY}"}}, "a93882a30fc9a053"),
     ({"external": NODE_PORTS | {"firstNodePort": 40000}}, "aa828b0cd089c0f0"),
 ]
-# `helm upgrade --reuse-values` from the chart of 0.2.0 leaves these out.
+# A release that began with the chart of 0.2.0 lacks these, for as long as each upgrade has `--reuse-values`.
 NEWER_KEYS = ["protectInternalTopics", "networkPolicy", "selfHealing"]
 
 # The values of each option, and texts that they must add to the rendering.

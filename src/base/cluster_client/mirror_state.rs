@@ -366,8 +366,8 @@ pub struct Position {
     /// True once a promotion has seen that the group has its goal, or has started.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_settled: bool,
-    /// This repeats `last` while the group lacks it. Releases up to 0.3.0 know only this field, and a user
-    /// may go back to them.
+    /// This repeats `last` while the group lacks it. 0.4.0 reads it, and a state that 0.3.0 or 0.2.0 has
+    /// stored has it in place of `last`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owed: Option<(i64, String)>,
     /// Only 0.3.0 sets this, in place of a goal that lies below what the group has.

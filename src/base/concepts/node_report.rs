@@ -38,8 +38,8 @@ type TaggedFields = BTreeMap<i32, Bytes>;
 #[serde(default)]
 pub struct NodeReport {
     pub node_id: i32,
-    /// This and the listener by which the node was asked are empty for an older node.
     pub cluster_id: String,
+    /// The listener by which the node was asked.
     pub listener: String,
     /// The other listeners at which clients have asked for metadata, but none has produced or consumed since
     /// the start. Each has its advertised host and port.
@@ -59,12 +59,12 @@ pub struct NodeReport {
     /// out a partition that could not be loaded, without an error. So only this field shows whether the lists
     /// of all nodes are complete.
     pub loaded_transaction_partitions: Vec<i32>,
-    /// The version of kavka. It is empty for a node that is too old to protect topics.
+    /// The version of kavka. It is empty for one of the `standbys` that runs Apache Kafka.
     pub version: String,
     /// The entries of `kavka.protected.topics` that the node enforces, if the report is complete.
     pub protected_topics: Option<Vec<String>>,
     /// The key and value of each rule for topics that the node would enforce as the active controller. There
-    /// are none unless the report is complete. It is `None` for a node that is too old to have rules.
+    /// are none unless the report is complete. It is `None` for a standby that runs Apache Kafka.
     pub topic_rules: Option<BTreeMap<String, String>>,
     /// From the active controller, if its report is complete: the topics that break a rule, by its key.
     pub broken_rules: BTreeMap<String, Vec<String>>,
@@ -87,8 +87,7 @@ pub struct NodeReport {
     pub full_metadata_dir: Option<String>,
     pub delays: Delays,
     pub produce_waits: ProduceWaits,
-    /// Whether the broker's replication has used up a throttle's rate in the last seconds. An older node does
-    /// not say.
+    /// From a broker: whether its replication has used up a throttle's rate in the last seconds.
     pub is_throttle_reached: Option<bool>,
     /// True if the broker has `kavka.durable.acks.enable=false`.
     pub lacks_durable_acks: bool,
@@ -98,7 +97,7 @@ pub struct NodeReport {
     pub self_healing: Option<HealingReport>,
     /// All brokers that are in maintenance.
     pub in_maintenance: Vec<i32>,
-    /// False for an older node, which as the active controller ignores that list.
+    /// Each node sets this, because the tools of 0.4.0 otherwise take it for one that ignores that list.
     pub knows_maintenance: bool,
 }
 
@@ -154,7 +153,6 @@ pub enum TroubleKind {
     /// Appends are refused.
     DiskFull {
         path: String,
-        #[serde(default)]
         shortage: Shortage,
     },
     DiskStalled {
@@ -171,8 +169,7 @@ pub enum TroubleKind {
         end_offset: i64,
         /// True if the offsets are missing between two segments, so that fetches skip them.
         is_gap: bool,
-        /// Whether fetches of the whole range are served from tiered storage. An older node does not say.
-        #[serde(default)]
+        /// Whether fetches of the whole range are served from tiered storage, if the broker knows yet.
         is_in_store: Option<bool>,
     },
     /// The controller elects no leader, because one of `brokers` may have the last copy of some records.
@@ -256,7 +253,6 @@ pub enum TroubleKind {
         expires_ms: i64,
         file: Option<String>,
         /// The subject of the certificate, if it is not the listener's own but one further up its chain.
-        #[serde(default)]
         issuer: Option<String>,
     },
     /// The broker's dynamic configs name a Java class that would restrict access, which kavka cannot run.

@@ -142,7 +142,7 @@ impl BrokerListeners {
                 .and_then(|()| self.open(&served, config, endpoint, is_start));
             match opened {
                 Ok(()) => {
-                    // Older versions ignored a stored list, so the operator may have forgotten it.
+                    // The file does not show a stored list, so the operator may have forgotten it.
                     match is_start && !self.file.listeners.contains(endpoint) {
                         true => warn!(
                             "the listener {endpoint} is open, because a stored `listeners` overrides the \

@@ -202,8 +202,7 @@ pub(super) fn warnings_of_stored_settings(file: &KafkaConfig, current: &KafkaCon
         if !prefixed.is_empty() {
             warnings.push(format!(
                 "The listener {name} follows the file and ignores these stored SASL settings, as Apache Kafka \
-                 does: {}. Delete them with kafka-configs.sh. Only if an older kavka has applied them, copy \
-                 their values into the file first.",
+                 does: {}. Delete them with kafka-configs.sh.",
                 prefixed.join(", ")
             ));
         }

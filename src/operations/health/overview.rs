@@ -415,7 +415,7 @@ impl Overview {
         let NodeReport {
             node_id, cluster_id, ..
         } = report;
-        if !cluster_id.is_empty() && self.cluster_id.as_ref().is_some_and(|own| own != cluster_id) {
+        if self.cluster_id.as_ref().is_some_and(|own| own != cluster_id) {
             return Some(format!("broker {node_id} of the cluster {cluster_id}"));
         }
         (*node_id != id).then(|| format!("broker {node_id}"))
@@ -561,7 +561,7 @@ impl Overview {
         nodes
     }
 
-    /// The version of kavka on a node. Apache Kafka and older versions of kavka do not tell theirs.
+    /// The version of kavka on a node. It is `None` for Apache Kafka.
     pub fn version_of(&self, node_id: i32) -> Option<&str> {
         let report = self.answering_nodes().remove(&node_id)??;
         Some(report.version.as_str()).filter(|version| !version.is_empty())

@@ -203,7 +203,7 @@ pub fn merge(changes: Vec<Change>) -> Vec<Change> {
         let host = (change.deed.kind != ResourceKind::Subject).then_some(host);
         // A broker passes the closing of connections on under its own name.
         let who = (change.deed.request != ApiKey::DescribeCluster.name()).then_some((user, host, client_id));
-        // Two nodes may know different former values, and an older one records none.
+        // Two nodes may know different former values.
         let mut deed = change.deed.clone();
         (deed.before, deed.dropped) = Default::default();
         // The controller has one sum for what has come through several brokers, with the last values.

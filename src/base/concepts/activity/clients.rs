@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClientsQuestion {
-    /// Limits the answer to this topic and the applications that have used it.
+    /// Counts as one of `topics`. Only the tools of 0.4.0 send it.
     pub topic: Option<String>,
-    /// Does the same for several topics, unless it is empty. kavka 0.3.0 ignores it.
+    /// Unless it is empty, it limits the answer to these topics and the applications that have used them.
     pub topics: BTreeSet<String>,
 }
 

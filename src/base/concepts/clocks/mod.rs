@@ -72,7 +72,7 @@ impl NodeClock {
         fields.insert(CLOCK_TAG, statement.encode().into());
     }
 
-    /// Returns false if the fetch says nothing of the time, as with Apache Kafka and older versions.
+    /// Returns false if the fetch says nothing of the time, as with Apache Kafka.
     pub fn hear_fetch(&self, sender: i32, fields: &BTreeMap<i32, Bytes>) -> bool {
         let statement = statement_in(fields);
         self.with_evidence(|evidence| evidence.hear_fetch(sender, statement));

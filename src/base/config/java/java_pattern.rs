@@ -86,10 +86,10 @@ static WORD_BEYOND_ASCII: LazyLock<Option<Regex>> =
 // The warnings. Each continues the words "The pattern ...".
 pub const POSSESSIVE: &str = "has a possessive repetition, which kavka runs as a greedy one, so it may match \
     names that it does not match in Apache Kafka";
-const BRACKETED_NAME: &str = "has [[:name:]], which is a list of letters, as in Java, although older \
-    versions of kavka took it for a class; write a class as \\p{Alpha}";
-const UNICODE_FLAG: &str = "has the flag U, which selects Unicode's classes, as in Java, although older \
-    versions of kavka made repetitions reluctant with it; write those as *?";
+const BRACKETED_NAME: &str = "has [[:name:]], which is a list of letters, as in Java, and not a POSIX \
+    class; write a class as \\p{Alpha}";
+const UNICODE_FLAG: &str = "has the flag U, which selects Unicode's classes, as in Java, and makes no \
+    repetition reluctant; write those as *?";
 
 /// Returns an expression that finds the pattern anywhere in a text, or `None` if kavka cannot run it.
 pub fn compile(pattern: &str) -> Option<Regex> {

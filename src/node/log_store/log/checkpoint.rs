@@ -5,7 +5,8 @@
 //! one when it creates a log directory.
 //!
 //! An offset checkpoint ends with its checksum, in the form of an entry for a topic that cannot exist. Apache
-//! Kafka and older versions of kavka ignore that entry, and leave it out when they write the file.
+//! Kafka ignores that entry, and leaves it out when it writes the file. A file that kavka 0.3.0 or an earlier
+//! release has stored lacks it too.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -1,7 +1,7 @@
 //! Reads and writes the notes, and the summaries of the brokers' files among them. Pure.
 //!
 //! The notes are the configs of the broker -1. No node has that id, and no request may name it. So Apache
-//! Kafka and older versions of kavka keep the notes, but neither apply nor show them.
+//! Kafka keeps the notes, but neither applies nor shows them.
 //!
 //! Each heartbeat carries its broker's summary, as in `a=1;b=2`, and the controller notes it, because no node
 //! can read the file of another.
@@ -78,14 +78,14 @@ pub fn summarize(file: &KafkaConfig) -> String {
     Vec::from_iter(set.map(|(key, value)| format!("{key}={value}"))).join(";")
 }
 
-/// The record for the summary in a heartbeat. Apache Kafka and older versions of kavka send none.
+/// The record for the summary in a heartbeat. Apache Kafka sends none.
 pub fn change_of_summary(image: &MetadataImage, id: i32, sent: Option<&[u8]>) -> Option<VersionedRecord> {
     let sent = sent.filter(|bytes| bytes.len() <= SUMMARY_BYTES_MAX);
     let summary = sent.and_then(|bytes| str::from_utf8(bytes).ok());
     change(image, &format!("{SUMMARY_PREFIX}{id}"), summary)
 }
 
-/// False for a broker of Apache Kafka, or of kavka 0.3.0 and before.
+/// False for a broker of Apache Kafka, and for one whose heartbeats only Apache Kafka has received.
 pub fn has_summary(image: &MetadataImage, id: i32) -> bool {
     all(image).contains_key(&format!("{SUMMARY_PREFIX}{id}"))
 }

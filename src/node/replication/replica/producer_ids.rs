@@ -60,7 +60,8 @@ struct Blocks {
 }
 
 impl Blocks {
-    /// Drops the blocks below `lowest`, but only once, because an older controller gives out low ones again.
+    /// Drops the blocks below `lowest`, but only once, because Apache Kafka's controller gives out low
+    /// ones again.
     fn drop_below(&mut self, lowest: i64) {
         if lowest > self.dropped_below {
             self.current.take_if(|(block, _)| block.first < lowest);

@@ -17,7 +17,8 @@ pub(crate) struct HealingPublisher {
 }
 
 /// Of the running brokers that can heal, the one that has run longest is elected. So a broker that keeps
-/// restarting never takes over. Only a controller of this version notes which brokers are of this version.
+/// restarting never takes over. Each broker decides by itself, so the order must be that of 0.4.0, which
+/// puts the brokers with a summary first.
 fn elected(image: &MetadataImage) -> Option<i32> {
     let brokers = image.cluster.brokers.values();
     let able = brokers.filter(|it| it.is_active() && incarnation::is_signed(it.incarnation_id));

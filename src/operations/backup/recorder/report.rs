@@ -155,7 +155,7 @@ async fn check_takes_reports(cluster: &Cluster) -> CopyResult {
     let brokers = cluster.nodes().await.at_source()?;
     for answer in join_all(brokers.iter().map(|it| cluster.takes_copies(it.id))).await {
         if !answer.at_source()? {
-            refuse!("A broker is not kavka, or too old for that.");
+            refuse!("A broker is not kavka.");
         }
     }
     if !may_report(cluster).await.at_source()? {

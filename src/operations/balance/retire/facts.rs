@@ -54,8 +54,8 @@ pub(super) async fn gather(cluster: &Cluster, node: i32) -> ToolResult<Facts> {
         registered,
         nodes,
         may_hold_hidden_topics: false,
-        // The same release has brought both.
-        controller_clears_configs: report.is_some_and(|report| report.knows_maintenance),
+        // Apache Kafka's controller gives no report.
+        controller_clears_configs: report.is_some(),
     })
 }
 

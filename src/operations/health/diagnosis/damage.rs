@@ -105,8 +105,7 @@ fn damaged(
         return finding
             .step(
                 "If the topic is tiered, the store may have an intact copy, and a shorter local.retention.ms \
-             then has them served from there. The broker does not say so yet: it is starting, or runs an \
-             older kavka.",
+             then has them served from there. The broker does not know that yet.",
             )
             .step(seek);
     }

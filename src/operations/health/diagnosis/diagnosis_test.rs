@@ -11,7 +11,7 @@ use crate::overview::{
     Broker, BrokerState, OpenTransaction, Part, Partitions, Retention, TransactionOwner, Trouble, Voter,
 };
 use kavka_client::Address;
-use kavka_cluster_client::admin::lag::{GroupLag, Position};
+use kavka_cluster_client::admin::lag::Position;
 use kavka_cluster_client::admin::log_dirs::{LogDir, StoredReplica};
 use kavka_cluster_client::admin::replica_sets::ReplicaSet;
 use kavka_cluster_client::{Node, Partition, Topic};
@@ -156,7 +156,7 @@ fn broker_without_a_report_is_not_taken_for_well() {
 }
 
 #[test]
-fn broker_whose_report_has_failed_is_not_taken_for_an_older_one() {
+fn broker_whose_report_has_failed_is_not_taken_for_apache_kafka() {
     let mut overview = cluster_of([Broker {
         report: None,
         ..broker(Vec::new())
@@ -558,12 +558,13 @@ fn transaction_without_new_records_is_named_after_a_minute() {
 #[test]
 fn nodes_that_cannot_protect_are_named_only_if_something_is_protected() {
     let with_list = |entries: Vec<String>| {
-        let [mut new, mut old, mut apache] = [(); 3].map(|()| broker(Vec::new()));
-        let report = new.report.as_mut().unwrap();
+        let [mut kavka, mut standby, mut apache] = [(); 3].map(|()| broker(Vec::new()));
+        let report = kavka.report.as_mut().unwrap();
         (report.node_id, report.version, report.protected_topics) = (1, "9".to_owned(), Some(entries));
-        old.report.as_mut().unwrap().node_id = 2;
+        // A standby that runs Apache Kafka gets a report with only its id.
+        standby.report.as_mut().unwrap().node_id = 2;
         (apache.report, apache.gives_no_report) = (None, true);
-        let mut findings = diagnosis_of(&cluster_of([new, old, apache])).into_iter();
+        let mut findings = diagnosis_of(&cluster_of([kavka, standby, apache])).into_iter();
         findings
             .find(|it| it.kind == Kind::ProtectionNotEnforced)
             .map(|it| it.title)
@@ -580,7 +581,7 @@ fn nodes_that_cannot_protect_are_named_only_if_something_is_protected() {
 fn voters_that_lack_a_rule_for_topics_are_named() {
     let mut brokers = [(); 5].map(|()| broker(Vec::new()));
     let rules = [("kavka.topic.min.replicas".to_owned(), "3".to_owned())];
-    // The second lacks the rule in its file, the third and the last are too old, and the last has no vote.
+    // The second lacks the rule in its file, the third and the last know no rules, and the last has no vote.
     for (id, broker) in (1..).zip(&mut brokers) {
         let report = broker.report.as_mut().unwrap();
         report.node_id = id;
@@ -632,17 +633,6 @@ fn group_stands_still_only_if_both_its_offset_and_its_next_record_are_old() {
         overview.groups = Some(vec![Default::default()]);
         overview.backlogs.by_group.insert(String::new(), vec![backlog]);
         assert_eq!(kinds_of(&overview), expected.as_slice());
-    }
-}
-
-#[test]
-fn older_node_is_said_to_hide_standstill() {
-    for (version, expected) in [("", &[Kind::Unseen][..]), ("9", &[])] {
-        let mut node = broker(Vec::new());
-        node.report.as_mut().unwrap().version = version.to_owned();
-        let mut overview = cluster_of([node]);
-        overview.groups.insert(vec![GroupLag::default()])[0].lag = 5;
-        assert_eq!(kinds_of(&overview), expected);
     }
 }
 

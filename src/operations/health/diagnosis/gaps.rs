@@ -28,13 +28,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
                 .step("Run this command with the version of kavka that the node runs."),
         )
     });
-    let gaps = [
-        unread(case),
-        unseen(case),
-        incomplete(case),
-        unseen_standstill(case),
-        partial_groups(case),
-    ];
+    let gaps = [unread(case), unseen(case), incomplete(case), partial_groups(case)];
     unknown.chain(gaps.into_iter().flatten()).collect()
 }
 
@@ -42,29 +36,7 @@ fn incomplete(case: &Case<'_>) -> Option<Finding> {
     case.overview.reports().find(|report| !report.is_complete)?;
     let title = "Refused requests, failed logins and the nodes' warnings cannot be seen.";
     let effect = "Clients may fail without a finding.";
-    let step = "Check again as a user who has DescribeConfigs on the cluster. Older versions of kavka do not \
-         report these.";
-    Some(Finding::new(Kind::Unseen, Level::Unseen, title, effect).step(step))
-}
-
-/// A node that tells no version does not tell since when an offset stands either.
-fn unseen_standstill(case: &Case<'_>) -> Option<Finding> {
-    case.overview
-        .groups
-        .iter()
-        .flatten()
-        .find(|it| it.lag > 0 && it.state != "Empty")?;
-    let reports = case.overview.brokers.values().filter_map(|it| it.report.as_ref());
-    let old = Vec::from_iter(reports.filter(|it| it.version.is_empty()).map(|it| it.node_id));
-    if old.is_empty() {
-        return None;
-    }
-    let title = format!(
-        "Stuck consumer groups cannot be detected on {}.",
-        named("broker", old)
-    );
-    let effect = "Older versions of kavka do not report how long a committed offset has not moved.";
-    let step = "Run this version of kavka there. Until then, watch whether the lag of a group keeps growing.";
+    let step = "Check again as a user who has DescribeConfigs on the cluster.";
     Some(Finding::new(Kind::Unseen, Level::Unseen, title, effect).step(step))
 }
 
@@ -107,15 +79,14 @@ fn unread(case: &Case<'_>) -> Option<Finding> {
 
 fn unseen(case: &Case<'_>) -> Option<Finding> {
     // A kavka broker sends a report of its troubles to each user who may describe its disks. So a broker that
-    // describes its disks but sends no report is Apache Kafka, or an older kavka.
+    // describes its disks but sends no report is Apache Kafka.
     let brokers = case.overview.brokers.iter();
     let mute = Vec::from_iter(brokers.filter(|(_, it)| it.gives_no_report).map(|(id, _)| id));
     let first = mute.first()?;
     let title = format!("Some troubles cannot be seen on {}.", named("broker", &mute));
-    let effect = "Apache Kafka and older versions of kavka do not report stalled disks, damaged records, \
-         their store, open transactions, groups that rebalance, are stuck or give up records, internal \
-         topics that cannot be created, slow moves, throttles, certificates, refused requests or their \
-         warnings.";
+    let effect = "Apache Kafka does not report stalled disks, damaged records, its store, open transactions, \
+         groups that rebalance, are stuck or give up records, internal topics that cannot be created, slow \
+         moves, throttles, certificates, refused requests or its warnings.";
     let finding = Finding::new(Kind::Unseen, Level::Unseen, title, effect)
         .step(
             "Watch their logs and metrics for these. You can search for hanging transactions on each \

@@ -30,9 +30,11 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
             "The protection of topics cannot be enforced by {}.",
             named("node", unable)
         );
-        findings.push(Finding::new(Kind::ProtectionNotEnforced, Level::Advice, title, EFFECT).step(format!(
-            "Run this version of kavka there. Apache Kafka and older versions of kavka ignore {PROTECTED_TOPICS}."
-        )));
+        findings.push(
+            Finding::new(Kind::ProtectionNotEnforced, Level::Advice, title, EFFECT).step(format!(
+                "Run kavka there. Apache Kafka ignores {PROTECTED_TOPICS}."
+            )),
+        );
     }
     let mut nodes_by_lack = BTreeMap::<Vec<String>, Vec<i32>>::new();
     for (id, list) in lists {

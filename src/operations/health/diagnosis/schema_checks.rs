@@ -114,10 +114,12 @@ fn not_enforced(case: &Case<'_>, brokers: &BTreeMap<i32, Option<&SchemaCheckRepo
         named("broker", unable)
     );
     let effect = "As the leader of a partition, such a broker stores records that fit no schema.";
-    Some(Finding::new(Kind::SchemaChecksNotEnforced, Level::Advice, title, effect).step(
-        "Run this version of kavka there, because Apache Kafka and older versions check nothing. Set each \
-         kavka.schema.check.* list in the cluster's default configs, or to the same value in all files.",
-    ))
+    Some(
+        Finding::new(Kind::SchemaChecksNotEnforced, Level::Advice, title, effect).step(
+            "Run kavka there, because Apache Kafka checks nothing. Set each kavka.schema.check.* list in \
+             the cluster's default configs, or to the same value in all files.",
+        ),
+    )
 }
 
 /// True if a finding of this module says more about what a producer was `told`.

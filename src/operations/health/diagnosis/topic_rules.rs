@@ -66,8 +66,10 @@ fn not_enforced(case: &Case<'_>) -> Option<Finding> {
         named("node", unable)
     );
     let effect = "As the active controller, such a node lets clients create and change topics against them.";
-    Some(Finding::new(Kind::RulesNotEnforced, Level::Advice, title, effect).step(
-        "Run this version of kavka there, because Apache Kafka and older versions ignore the rules. Set each \
-         kavka.topic.* key in the cluster's default configs, or to the same value in the files of all nodes.",
-    ))
+    Some(
+        Finding::new(Kind::RulesNotEnforced, Level::Advice, title, effect).step(
+            "Run kavka there, because Apache Kafka ignores the rules. Set each kavka.topic.* key in the \
+             cluster's default configs, or to the same value in the files of all nodes.",
+        ),
+    )
 }

@@ -115,11 +115,10 @@ impl View {
     /// Fails if the active controller ignores the list, because then nobody is really in maintenance.
     async fn read(cluster: &Cluster) -> ToolResult<Self> {
         let (quorum, report) = cluster.describe_quorum_with_report().await?;
-        let Some(report) = report.filter(|report| report.knows_maintenance) else {
+        let Some(report) = report else {
             fail!(
-                "The active controller, node {}, runs Apache Kafka or an older kavka, which ignore \
-                 {MAINTENANCE_BROKERS}. No broker is in maintenance under it. Run this version of kavka on \
-                 all controllers.",
+                "The active controller, node {}, runs Apache Kafka, which ignores {MAINTENANCE_BROKERS}. No \
+                 broker is in maintenance under it. Run kavka on all controllers.",
                 quorum.partition.leader_id.0
             );
         };
@@ -207,7 +206,7 @@ async fn run(call: &Call) -> ToolResult {
     let cluster = call.cluster()?;
     if let (Some(node), false) = (node, begins) {
         let (_, report) = cluster.describe_quorum_with_report().await?;
-        if !report.is_some_and(|report| report.knows_maintenance) {
+        if report.is_none() {
             return end_while_ignored(call, &cluster, node).await;
         }
     }
@@ -286,18 +285,18 @@ async fn check_is_broker(cluster: &Cluster, node: i32) -> ToolResult {
     fail!("No broker with the id {node} is registered.")
 }
 
-/// The first broker to say that it knows the list. Apache Kafka and an older kavka would refuse the change.
+/// The first broker to give a report. Apache Kafka gives none, and would refuse the change.
 async fn broker_that_knows(cluster: &Cluster) -> ToolResult<Cluster> {
     let brokers = cluster.nodes().await?.into_iter();
     let mut answers = FuturesUnordered::from_iter(brokers.map(|node| async move {
         let broker = cluster.only_at(node.address);
         (broker.node_report().await, broker)
     }));
-    let mut failure = ToolError::Failed("No running broker has this version of kavka.".to_owned());
+    let mut failure = ToolError::Failed("No running broker is kavka.".to_owned());
     while let Some((report, broker)) = answers.next().await {
         match report {
-            Ok(Some(report)) if report.knows_maintenance => return Ok(broker),
-            Ok(_) => {}
+            Ok(Some(_)) => return Ok(broker),
+            Ok(None) => {}
             Err(error) => failure = error.into(),
         }
     }

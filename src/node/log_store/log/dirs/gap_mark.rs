@@ -9,10 +9,10 @@
 //!                   ^ the mark
 //! ```
 //!
-//! Apache Kafka and older versions of kavka make gaps without raising the mark, so it must not survive a run
-//! of theirs. Its name therefore ends in `.cleaned`, like the remains of an interrupted cleaning, which they
-//! remove when they start. They also remove each `.swap` file at or above the offset in such a name. To spare
-//! those files, the name has the highest possible offset, whatever offset the file holds.
+//! Apache Kafka makes gaps without raising the mark, so the mark must not survive a run of Kafka. Its name
+//! therefore ends in `.cleaned`, like the remains of an interrupted cleaning, which Kafka removes when it
+//! starts. Kafka also removes each `.swap` file at or above the offset in such a name. To spare those files,
+//! the name has the highest possible offset, whatever offset the file holds.
 
 use super::partition_files::{CLEANED_SUFFIX, FileKind, PartitionFiles, file_name, offset_after};
 use crate::LogError;

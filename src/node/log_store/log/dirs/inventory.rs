@@ -5,8 +5,8 @@
 //! true, and `recovery/` compares the folder with it.
 //!
 //! It is never synced, because an older inventory is still true, and a torn one fails its checksum. A start
-//! without one believes the other files. Apache Kafka and older versions of kavka change a log without
-//! knowing of it. So it is named like the gap mark (`gap_mark.rs`), and they remove it when they start.
+//! without one believes the other files. Apache Kafka changes a log without knowing of it. So it is named
+//! like the gap mark (`gap_mark.rs`), and Kafka removes it when it starts.
 
 use std::ops::Range;
 

@@ -4,8 +4,8 @@
 //! the id of the machine's boot, and counts only after a crash that the page cache has survived. Every other
 //! start removes it and goes by the checkpoint.
 //!
-//! Apache Kafka and older versions of kavka can lower a log's start without knowing of the note. So it is
-//! named like the gap mark (`gap_mark.rs`), and they remove it when they start.
+//! Apache Kafka can lower a log's start without knowing of the note. So it is named like the gap mark
+//! (`gap_mark.rs`), and Kafka removes it when it starts.
 
 use super::partition_files::{CLEANED_SUFFIX, FileKind, PartitionFiles, file_name, offset_after};
 use crate::LogError;

@@ -327,7 +327,7 @@ fn unreadable_end_of_a_flushed_log_is_damage_and_fails_no_start() {
     assert!(read(&node, 29).is_ok());
 }
 
-/// As Apache Kafka and older versions of kavka do when they start.
+/// As Apache Kafka does when it starts.
 fn remove_cleaned_files(disk: &SimDisk) {
     for path in files_other_than_records(disk) {
         if path.extension().is_some_and(|extension| extension == "cleaned") {

@@ -134,7 +134,7 @@ impl ControllerState {
     }
 
     /// Brings the list and the notes up to date. The same decision unregisters the broker `leaving`. Other
-    /// entries can be wrong because Apache Kafka and older versions of kavka store the list unchecked.
+    /// entries can be wrong because Apache Kafka stores the list unchecked.
     pub(super) fn maintenance_bookkeeping(&self, leaving: Option<i32>) -> Vec<VersionedRecord> {
         let (image, resource) = (self.image(), ConfigResource::broker_default());
         let stays = |id: &i32| Some(*id) != leaving && image.cluster.broker(*id).is_some();

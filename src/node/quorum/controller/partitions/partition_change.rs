@@ -65,7 +65,7 @@ pub(crate) struct PartitionChangeContext<'a> {
     pub is_acceptable_leader: &'a dyn Fn(i32) -> bool,
     /// The directory that a new replica gets on a broker.
     pub default_directory: &'a dyn Fn(i32) -> Uuid,
-    /// False for Apache Kafka and older versions of kavka, whose reassignments end without the leader's word.
+    /// False for Apache Kafka, whose reassignments end without the leader's word.
     pub confirms_removals: &'a dyn Fn(i32) -> bool,
     /// These brokers are elected cleanly only if no other can be.
     pub in_maintenance: BTreeSet<i32>,

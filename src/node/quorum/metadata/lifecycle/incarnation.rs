@@ -19,7 +19,7 @@ pub fn signed(random: Uuid) -> Uuid {
     Uuid::from_u128(u128::from_be_bytes(bytes) & !1)
 }
 
-/// False for Apache Kafka, and for the versions of kavka that do not compare logs.
+/// False for Apache Kafka, which does not compare logs.
 pub fn is_signed(incarnation: Uuid) -> bool {
     incarnation.as_bytes().starts_with(&SIGNATURE)
 }

@@ -11,10 +11,10 @@ use uuid::Uuid;
 /// only at the epochs since the end of the last leader's log.
 pub const REPORTED_EPOCHS_MAX: usize = 100;
 /// A log with damaged or missing batches reports this as its start offset, and so loses against a log that is
-/// otherwise as good. A field of its own would break the controllers of an earlier release.
+/// otherwise as good. A field of its own would break the controllers of 0.4.0.
 pub const START_OF_A_DAMAGED_LOG: i64 = -1;
-/// The commit epoch travels before the other epochs, with this as its start offset. The controllers of an
-/// earlier release pass over an epoch that is not the last, and that begins behind every log.
+/// The commit epoch travels before the other epochs, with this as its start offset. That is where the
+/// controllers of 0.4.0 look for it.
 const START_OF_THE_COMMIT_EPOCH: i64 = i64::MAX;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Reports the logs of the brokers that cannot do so themselves: Apache Kafka and earlier versions of kavka.
+//! Reports the logs of Apache Kafka's brokers, which cannot do so themselves.
 //! The controller needs the offsets and last epochs of the replicas to elect the best one. The reports wait
 //! in `log_reports` for this broker's next heartbeat.
 //!

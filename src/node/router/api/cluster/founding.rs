@@ -21,7 +21,7 @@ pub fn add_question(mut request: ApiVersionsRequest) -> ApiVersionsRequest {
     request
 }
 
-/// Returns the controller's past and its cluster id. Apache Kafka and earlier releases do not answer.
+/// Returns the controller's past and its cluster id. Apache Kafka does not answer.
 pub fn answer_in(response: &ApiVersionsResponse) -> Option<(QuorumPast, String)> {
     let (id, rest) = response
         .unknown_tagged_fields

@@ -14,8 +14,8 @@ use kavka_protocol::messages::DescribeClusterRequest;
 /// The answer about the quorum waits for this, and must not come so late that the quorum looks lost.
 const WAIT_MAX: Duration = Duration::from_millis(400);
 
-/// A voter that is a broker too reports for itself, and one that is silent is left out. Apache Kafka and an
-/// older kavka get a report that has only their id.
+/// A voter that is a broker too reports for itself, and one that is silent is left out. Apache Kafka gets a
+/// report that has only its id.
 pub(super) async fn reports(broker: &Broker) -> Vec<NodeReport> {
     let (voters, image) = (broker.raft.voters(), broker.metadata.image());
     let (listener, mut asked) = (broker.config.controller_listener_name(), Vec::new());

@@ -26,7 +26,7 @@ pub(super) struct Flights {
     /// The number of all records in flight. `ranges` may list only some of them.
     records: u64,
     has_answers: bool,
-    /// The brokers that cannot tell their records in flight, because they run Apache Kafka or an older kavka.
+    /// The brokers that cannot tell their records in flight, because they run Apache Kafka.
     unsupported: Vec<i32>,
     failures: Vec<(i32, Problem)>,
 }
@@ -90,7 +90,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         @if !flights.unsupported.is_empty() {
             (widgets::notice(Tone::Plain, html! {
                 strong { "The records in flight cannot be known for broker " (listed(&flights.unsupported)) "." }
-                " Apache Kafka and older versions of kavka do not report them. The group's lag includes them."
+                " Apache Kafka does not report them. The group's lag includes them."
             }))
         }
         @for (id, problem) in &flights.failures {

@@ -10,9 +10,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
                           rebuilds its replicas nor gives it any."
             .to_owned();
         if is_ignored(case) {
-            effect =
-                "But the active controller is Apache Kafka or an older kavka, which lets it lead anyway."
-                    .to_owned();
+            effect = "But the active controller is Apache Kafka, which lets it lead anyway.".to_owned();
         } else if let Some(leaders @ 1..) = case.overview.brokers.get(id).map(|it| it.leaders) {
             let leaders = counted(leaders, "partition");
             effect += &format!(" It still leads {leaders}, which no other replica has taken over.");
@@ -30,8 +28,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
 }
 
 fn is_ignored(case: &Case<'_>) -> bool {
-    let report = case.overview.controller_report.as_ref();
-    case.overview.voters.is_some() && !report.is_some_and(|it| it.knows_maintenance)
+    case.overview.voters.is_some() && case.overview.controller_report.is_none()
 }
 
 /// True if another broker could take over a leadership of this one. That is not so while a broker is in

@@ -11,8 +11,8 @@
 //! A journal entry says which bytes lie at a position of a segment, and `replay` writes them there again. It
 //! names its log by the journal mark, an empty file with a random name in the log's folder. Whatever
 //! changes bytes of a segment removes the mark first, and that voids all entries of the log. A new folder has
-//! no mark. Apache Kafka and older versions of kavka remove it at their start, because it is named like a
-//! deleted file. So each entry whose mark exists is true, and neither its age nor its order matters.
+//! no mark. Apache Kafka removes it at its start, because it is named like a deleted file. So each entry
+//! whose mark exists is true, and neither its age nor its order matters.
 
 mod entries;
 mod journal;
