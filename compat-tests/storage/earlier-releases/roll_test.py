@@ -1,13 +1,13 @@
-"""Rolls a running cluster from earlier releases to this kavka and back, under the load of a takeover.
+"""Rolls a running cluster from the last release to this kavka and back, under the load of a takeover.
 
-Its mirror, the mirror's destination and its backup change their version too. The roll from the last release
-runs the commands in CHANGELOG.md. The argument is a release, or `all`.
+Its mirror, the mirror's destination and its backup change their version too. The roll runs the commands in
+CHANGELOG.md. The two programs may have the same version number.
 """
 
 import contextlib
 import functools
 import re
-import sys
+import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
 
@@ -19,13 +19,12 @@ from history import history_binary
 from manual import Shell
 from programs import released_binary
 from results import check, finish
-from rolled_copies import RolledCopies
+from rolled_copies import RolledCopies, binary_of
 
-# The changelog's entry for THIS_RELEASE has the steps from LAST_RELEASE and back.
-THIS_RELEASE, LAST_RELEASE = "0.4.0", "0.3.0"
-COMMITS = {"0.3.0": "5a5acf9", "0.2.0": "45adf4c"}
+LAST_RELEASE, LAST_RELEASE_COMMIT = "0.4.0", "30cbf9c"
 PROPERTIES = {
     **TEST_PROPERTIES,
+    "kavka.self.healing": "on",
     "leader.imbalance.check.interval.seconds": 1,
     "log.cleaner.backoff.ms": 1000,
     # Each version then starts from snapshots that the other has written.
@@ -35,11 +34,11 @@ PROPERTIES = {
 
 
 class Steps:
-    """The numbered steps under a heading of the changelog. Each begins with its title in bold."""
+    """The numbered steps under a heading of the changelog's first entry. Each has a title in bold."""
 
     def __init__(self, heading: str) -> None:
         text = (servers.ROOT / "CHANGELOG.md").read_text()
-        entry = text.split(f"\n## {THIS_RELEASE}\n")[1].split("\n## ")[0]
+        entry = text.split("\n## ")[1]
         section = entry.split(f"\n### {heading}\n")[1].split("\n### ")[0]
         introduction, *steps = re.split(r"^\d+\. \*\*", section, flags=re.MULTILINE)
         assert "```" not in introduction, f"'{heading}' has a block outside of its steps"
@@ -62,19 +61,20 @@ class Steps:
 class Operator:
     """Runs the changelog's commands on the machines of one cluster."""
 
-    def __init__(self, cluster: Cluster, binaries: dict[str, str]) -> None:
+    def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._shells = {node.id: Shell(cluster, node) for node in cluster.brokers}
         for shell in self._shells.values():
-            shell.variables |= {**binaries, "ID": str(shell.node.id), "NODE": shell.node.address}
+            shell.variables |= {"ID": str(shell.node.id), "NODE": shell.node.address}
+
+    def install(self, new: Kind) -> None:
+        for shell in self._shells.values():
+            shell.variables["NEW"] = str(binary_of(new))
 
     def on_each_node(self, commands: Sequence[str]) -> None:
         for node in self._cluster.brokers:
             for command in commands:
                 self._run(node, command)
-
-    def on_one_node(self, commands: Sequence[str]) -> str:
-        return "".join(self._run(self._cluster.brokers[0], command) for command in commands)
 
     def restart(self, commands: Sequence[str], kind: Kind, node: Node, is_killed: bool = False) -> None:
         for command in commands:
@@ -84,8 +84,9 @@ class Operator:
                 self._run(node, command)
         node.kind = kind
 
-    def expect_version(self, commands: Sequence[str], version: str) -> None:
-        printed = self.on_one_node(commands)
+    def expect_version(self, commands: Sequence[str], kind: Kind) -> None:
+        version = subprocess.check_output([binary_of(kind), "--version"], text=True).split()[1]
+        printed = "".join(self._run(self._cluster.brokers[0], command) for command in commands)
         assert re.search(rf"^Versions: kavka {re.escape(version)} on [^;\n]*$", printed, re.MULTILINE), (
             f"not all nodes run {version}"
         )
@@ -159,94 +160,41 @@ def load_on(cluster: Cluster) -> Iterator[Clients]:
         yield clients
 
 
-def there_and_back_by_the_changelog(released: Kind) -> list[str]:
-    binaries = {"NEW": str(servers.kavka_binary()), "OLD": str(released.kavka_binary)}
+def there_and_back_by_the_changelog() -> None:
+    released = Kind(kavka_binary=released_binary(LAST_RELEASE_COMMIT))
     with (
         clusters_of(released) as (cluster, standby, copies),
         load_on(cluster) as clients,
-        copies.as_services(binaries) as (mirror, backup),
+        copies.as_services(released) as (mirror, backup),
     ):
-        source, destination = Operator(cluster, binaries), Operator(standby, binaries)
-
-        def restart_copies(steps: Steps, version: str) -> None:
-            clients.begin_step(f"mirror and backup to {version}")
-            mirror.follow(steps.take("Restart each mirror"))
-            backup.follow(steps.take("Restart each backup"))
-            status = steps.take("Check each cluster")
-            source.expect_version(status, version)
-            destination.expect_version(status, version)
-
-        steps = Steps(f"Upgrade from {LAST_RELEASE}")
-        node_check = steps.take("Check each node")
-        source.on_each_node(node_check)
-        steps.take_without_commands("Prepare the machines and the files")
-        # Of the changelog's tables, only the row for a copy with fewer replicas applies.
-        copies.choose_one_replica()
-        restart = steps.take("Roll the nodes")
+        source, destination = Operator(cluster), Operator(standby)
         active = cluster.active_controller()
         nodes = sorted(cluster.brokers, key=lambda node: node.id == active)
-        roll(cluster, clients, nodes, THIS_RELEASE, functools.partial(source.restart, restart, KAVKA))
-        steps.take_without_commands("Upgrade each mirror's destination")
-        destination.on_each_node(node_check)
-        destination.restart(restart, KAVKA, standby[1])
-        restart_copies(steps, THIS_RELEASE)
-        source.on_one_node(steps.take("Switch self-healing on"))
-        steps.expect_end()
-        clients.wait_for_progress()
-
-        steps = Steps(f"Go back to {LAST_RELEASE}")
-        healing_off = steps.take("Switch self-healing off")
-        source.on_one_node(healing_off)
-        steps.take_without_commands("Prepare the files")
-        restart = steps.take("Roll the nodes back")
-        nodes.reverse()
-        roll(cluster, clients, nodes, LAST_RELEASE, functools.partial(source.restart, restart, released))
-        steps.take_without_commands("Take each mirror's destination back")
-        destination.on_one_node(healing_off)
-        destination.restart(restart, released, standby[1])
-        restart_copies(steps, LAST_RELEASE)
-        steps.expect_end()
-        clients.wait_for_progress()
-        return clients.judge()
-
-
-def there_and_back(released: Kind, release: str) -> list[str]:
-    with clusters_of(released) as (cluster, standby, copies), load_on(cluster) as clients:
-
-        def exchange(kind: Kind, node: Node, is_killed: bool) -> None:
-            if is_killed:
-                cluster.kill(node.id)
-            cluster.exchange(node.id, kind)
-
-        with copies.running(released):
-            roll(cluster, clients, cluster.brokers, THIS_RELEASE, functools.partial(exchange, KAVKA))
-            standby.exchange(1, KAVKA)
-        with copies.running(KAVKA):
-            roll(cluster, clients, cluster.brokers, release, functools.partial(exchange, released))
-            standby.exchange(1, released)
-        with copies.running(released):
+        for new, name in ((KAVKA, "this kavka"), (released, LAST_RELEASE)):
+            source.install(new)
+            destination.install(new)
+            steps = Steps(f"Upgrade from {LAST_RELEASE}")
+            node_check = steps.take("Check each node")
+            source.on_each_node(node_check)
+            restart = steps.take("Roll the nodes")
+            roll(cluster, clients, nodes, name, functools.partial(source.restart, restart, new))
+            steps.take_without_commands("Roll each mirror's destination")
+            destination.on_each_node(node_check)
+            destination.restart(restart, new, standby[1])
+            clients.begin_step(f"mirror and backup to {name}")
+            mirror.follow(steps.take("Restart each mirror"), new)
+            backup.follow(steps.take("Restart each backup"), new)
+            status = steps.take("Check each cluster")
+            source.expect_version(status, new)
+            destination.expect_version(status, new)
+            steps.expect_end()
             clients.wait_for_progress()
-            return clients.judge()
-
-
-def roll_from(release: str) -> None:
-    released = Kind(kavka_binary=released_binary(COMMITS[release]))
-    if release == LAST_RELEASE:
-        report = there_and_back_by_the_changelog(released)
-    else:
-        report = there_and_back(released, release)
-    for line in [f"from {release} and back: nothing is lost, doubled or reordered", *report]:
+            nodes.reverse()
+        report = clients.judge()
+    for line in [f"from {LAST_RELEASE} and back: nothing is lost, doubled or reordered", *report]:
         print(f"REPORT\t{line}", flush=True)
 
 
-def main(choice: str) -> None:
-    if choice not in ("all", *COMMITS):
-        sys.exit(f"cannot roll from {choice}; the choices are all, {', '.join(COMMITS)}")
-    for release in COMMITS:
-        if choice in ("all", release):
-            check("released", f"roll from {release} and back", functools.partial(roll_from, release))
-    finish()
-
-
 if __name__ == "__main__":
-    main(sys.argv[1])
+    check("released", f"roll from {LAST_RELEASE} and back", there_and_back_by_the_changelog)
+    finish()

@@ -14,18 +14,22 @@ from results import expect
 from witness import Side
 
 MIRROR = "standby"
-INTERVAL = ("--interval", "5s")
+
+
+def binary_of(kind: Kind) -> Path:
+    return kind.kavka_binary or servers.kavka_binary()
 
 
 class Service:
     """A mirror or a backup that commands in a shell stop and start. `$PID` is its running process."""
 
     def __init__(self, log: Path, sign_of_work: str, variables: Mapping[str, str]) -> None:
-        self._log, self._sign_of_work, self._variables = log, sign_of_work, variables
+        self._log, self._sign_of_work, self._variables = log, sign_of_work, dict(variables)
         self._process: subprocess.Popen[bytes] | None = None
 
-    def follow(self, commands: Sequence[str]) -> None:
+    def follow(self, commands: Sequence[str], new: Kind) -> None:
         """A command in the background becomes the service's process."""
+        self._variables["NEW"] = str(binary_of(new))
         for command in commands:
             print(f"$ {command}", flush=True)
             if command.endswith("&"):
@@ -87,33 +91,26 @@ class Service:
 class RolledCopies:
     def __init__(self, cluster: Cluster, standby: Cluster) -> None:
         self._source, self._copy = Side(cluster[1].address), Side(standby.bootstrap)
-        # The load keeps creating topics with these names.
-        self._mirror = Mirror(MIRROR, cluster.bootstrap, standby, {"topics.exclude": "created-.*"})
+        # The load keeps creating topics with these names, and the destination has only one broker.
+        settings = {"topics.exclude": "created-.*", "replication.factor": "1"}
+        self._mirror = Mirror(MIRROR, cluster.bootstrap, standby, settings)
         self._backup = Backup(standby.directory)
         self._brokers, self._directory = cluster.bootstrap, standby.directory
         self._mirror_file = standby.directory / f"{MIRROR}.properties"
 
     def _use(self, kind: Kind) -> None:
-        self._mirror.binary = self._backup.binary = kind.kavka_binary or servers.kavka_binary()
+        self._mirror.binary = self._backup.binary = binary_of(kind)
 
     @contextlib.contextmanager
-    def running(self, kind: Kind) -> Iterator[None]:
-        self._use(kind)
-        # A backup of 0.2.0 does not become complete while topics that it has chosen keep being created.
-        choice = [] if kind is KAVKA else ["--exclude-topics", "created-.*"]
-        with self._mirror.copying(), self._backup.running(self._source, *INTERVAL, *choice):
-            yield
-
-    @contextlib.contextmanager
-    def as_services(self, binaries: Mapping[str, str]) -> Iterator[tuple[Service, Service]]:
-        """Starts the mirror and the backup with `$OLD`, and gives their shells the changelog's variables."""
+    def as_services(self, released: Kind) -> Iterator[tuple[Service, Service]]:
+        """Starts the mirror and the backup of the release, with the changelog's variables."""
         variables = {
             **os.environ,
-            **binaries,
+            "OLD": str(binary_of(released)),
             "BROKERS": self._brokers,
             "MIRROR": str(self._mirror_file),
             "BACKUP": str(self._directory / FOLDER),
-            "BACKUP_FLAGS": " ".join(INTERVAL),
+            "BACKUP_FLAGS": "--interval 5s",
         }
         mirror = Service(self._directory / "mirror-service.log", "has started", variables)
         backup = Service(self._directory / "backup-service.log", "It is complete", variables)
@@ -122,11 +119,6 @@ class RolledCopies:
             backup.running('"$OLD" backup run --to "$BACKUP" --bootstrap-server "$BROKERS" $BACKUP_FLAGS'),
         ):
             yield mirror, backup
-
-    def choose_one_replica(self) -> None:
-        """The destination has one broker, and `mirror check` fails unless the file asks for one replica."""
-        with self._mirror_file.open("a") as file:
-            file.write("replication.factor=1\n")
 
     def _records(self, side: Side) -> dict[str, object]:
         """Each side compacts at its own pace, so only `mirror verify` can compare a compacted topic."""
