@@ -289,19 +289,22 @@ impl Peer {
         if let Some(connection) = self.connection.take().filter(|connection| connection.is_usable()) {
             return Ok(connection);
         }
-        Box::pin(self.connect()).await.map(Box::new)
+        self.connect().await.map(Box::new)
     }
 
-    async fn connect(&mut self) -> Result<Connection, ClientError> {
-        let opened = Connection::open(&self.address, &self.connector, self.connect_timeout).await;
-        self.connect_timeout = self.connect_timeout_after(&opened);
-        let mut connection = opened?;
-        if let Some(client) = &self.connector.sasl {
-            connection.renewal = sasl::log_in(&mut connection, &self.address, &client.load_full()).await?;
-        }
-        // This fails if a broker other than the expected one has answered.
-        connection.confirm(&self.connector).await?;
-        Ok(connection)
+    fn connect(&mut self) -> BoxFuture<'_, Result<Connection, ClientError>> {
+        Box::pin(async move {
+            let opened = Connection::open(&self.address, &self.connector, self.connect_timeout).await;
+            self.connect_timeout = self.connect_timeout_after(&opened);
+            let mut connection = opened?;
+            if let Some(client) = &self.connector.sasl {
+                connection.renewal =
+                    sasl::log_in(&mut connection, &self.address, &client.load_full()).await?;
+            }
+            // This fails if a broker other than the expected one has answered.
+            connection.confirm(&self.connector).await?;
+            Ok(connection)
+        })
     }
 
     /// The time to connect doubles after an attempt that has used it up. Any other outcome resets it.

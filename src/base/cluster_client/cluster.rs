@@ -260,11 +260,13 @@ impl Cluster {
     }
 
     /// The brokers that are not fenced. For a client of the controllers, the controllers.
-    pub async fn nodes(&self) -> ClusterResult<Vec<Node>> {
-        self.make_first_contact().await?;
-        self.retry()
-            .repeat(ClusterError::is_misrouted, || self.discover())
-            .await
+    pub fn nodes(&self) -> BoxFuture<'_, ClusterResult<Vec<Node>>> {
+        Box::pin(async move {
+            self.make_first_contact().await?;
+            self.retry()
+                .repeat(ClusterError::is_misrouted, || self.discover())
+                .await
+        })
     }
 
     pub async fn coordinator(&self, kind: CoordinatorKind, key: &str) -> ClusterResult<Node> {
@@ -389,22 +391,28 @@ impl Cluster {
         false
     }
 
-    async fn ask_for_metadata(&self, topics: Option<&[&str]>, creates: bool) -> ClusterResult<Metadata> {
-        // Only `request` learns the version, so it leaves this note for `read`.
-        let spoken = AtomicI16::new(0);
-        let request = |version| {
-            spoken.store(version, Ordering::Relaxed);
-            metadata_request(topics, creates)
-        };
-        let read = |mut response: MetadataResponse| {
-            if spoken.load(Ordering::Relaxed) < FIRST_METADATA_VERSION_WITH_TRUE_EPOCHS {
-                for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-                    partition.leader_epoch = -1;
+    fn ask_for_metadata<'a>(
+        &'a self,
+        topics: Option<&'a [&'a str]>,
+        creates: bool,
+    ) -> BoxFuture<'a, ClusterResult<Metadata>> {
+        Box::pin(async move {
+            // Only `request` learns the version, so it leaves this note for `read`.
+            let spoken = AtomicI16::new(0);
+            let request = |version| {
+                spoken.store(version, Ordering::Relaxed);
+                metadata_request(topics, creates)
+            };
+            let read = |mut response: MetadataResponse| {
+                if spoken.load(Ordering::Relaxed) < FIRST_METADATA_VERSION_WITH_TRUE_EPOCHS {
+                    for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                        partition.leader_epoch = -1;
+                    }
                 }
-            }
-            self.remember(Metadata::of(response)?)
-        };
-        self.call(Route::Any, request, read).await
+                self.remember(Metadata::of(response)?)
+            };
+            self.call(Route::Any, request, read).await
+        })
     }
 
     /// Notes the brokers of `metadata`, and passes it on. It fails if there are none.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 
 use super::{Cluster, ClusterError, ClusterResult, CoordinatorKind, Node, Route, check, text};
 use kavka_protocol::messages::find_coordinator_response::Coordinator;
@@ -78,33 +78,35 @@ impl Cluster {
 
     /// It always asks, because a deposed coordinator that is cut off still answers with its old offsets. A
     /// commit cannot succeed there, so commits use what this has found.
-    async fn find_coordinators(&self, groups: &[&str]) -> ClusterResult<ByGroup<Node>> {
-        let [first, others @ ..] = groups else {
-            return Ok(ByGroup::new());
-        };
-        let request = |version| find_request(version, CoordinatorKind::Group, first, others);
-        let response = self.call(Route::Any, request, Ok).await?;
-        let lacks_others = has_one_answer(&response) && !others.is_empty();
-        let mut found = nodes_of(&coordinators_in(response, first));
-        if lacks_others {
-            let request = |version: i16, index: usize| {
-                find_request(version, CoordinatorKind::Group, others[index], &[])
+    fn find_coordinators<'a>(&'a self, groups: &'a [&'a str]) -> BoxFuture<'a, ClusterResult<ByGroup<Node>>> {
+        Box::pin(async move {
+            let [first, others @ ..] = groups else {
+                return Ok(ByGroup::new());
             };
-            match self.send_each(i16::MAX, Route::Any, others.len(), request).await {
-                Ok(responses) => {
-                    for (group, response) in others.iter().zip(responses) {
-                        found.extend(nodes_of(&coordinators_in(response, group)));
+            let request = |version| find_request(version, CoordinatorKind::Group, first, others);
+            let response = self.call(Route::Any, request, Ok).await?;
+            let lacks_others = has_one_answer(&response) && !others.is_empty();
+            let mut found = nodes_of(&coordinators_in(response, first));
+            if lacks_others {
+                let request = |version: i16, index: usize| {
+                    find_request(version, CoordinatorKind::Group, others[index], &[])
+                };
+                match self.send_each(i16::MAX, Route::Any, others.len(), request).await {
+                    Ok(responses) => {
+                        for (group, response) in others.iter().zip(responses) {
+                            found.extend(nodes_of(&coordinators_in(response, group)));
+                        }
                     }
+                    Err(error) => found.extend(all_failed::<Node>(others, &error)),
                 }
-                Err(error) => found.extend(all_failed::<Node>(others, &error)),
             }
-        }
-        for (group, node) in &found {
-            self.nodes
-                .lock()
-                .set_coordinator(CoordinatorKind::Group, group, node.clone().ok());
-        }
-        Ok(found)
+            for (group, node) in &found {
+                self.nodes
+                    .lock()
+                    .set_coordinator(CoordinatorKind::Group, group, node.clone().ok());
+            }
+            Ok(found)
+        })
     }
 
     /// One attempt: looks up the coordinators of `groups`, and asks them all at once.

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 
 use super::{Cluster, ClusterResult, Route};
 use kavka_client::api_versions_request;
@@ -31,29 +31,31 @@ impl Cluster {
         let _ = tokio::time::timeout(timeout, self.wait_for_nodes()).await;
     }
 
-    async fn wait_for_nodes(&self) -> ClusterResult<()> {
-        let nodes = self.nodes().await?;
-        let committed = match self.describe_committed_quorum().await {
-            // The high watermark is the offset after the last committed record.
-            Ok(quorum) => quorum.partition.high_watermark.saturating_sub(1),
-            // Without the high watermark, the offset of the quickest node stands for what is committed.
-            Err(_) => {
-                tokio::time::sleep(BLIND_WAIT).await;
-                let offsets = join_all(nodes.iter().map(|node| self.applied_offset(node.id))).await;
-                offsets.into_iter().flatten().max().unwrap_or_default()
-            }
-        };
-        let wait_for = |id: i32| async move {
-            while self
-                .applied_offset(id)
-                .await
-                .is_ok_and(|offset| offset < committed)
-            {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        };
-        join_all(nodes.iter().map(|node| wait_for(node.id))).await;
-        Ok(())
+    fn wait_for_nodes(&self) -> BoxFuture<'_, ClusterResult<()>> {
+        Box::pin(async move {
+            let nodes = self.nodes().await?;
+            let committed = match self.describe_committed_quorum().await {
+                // The high watermark is the offset after the last committed record.
+                Ok(quorum) => quorum.partition.high_watermark.saturating_sub(1),
+                // Without the high watermark, the offset of the quickest node stands for what is committed.
+                Err(_) => {
+                    tokio::time::sleep(BLIND_WAIT).await;
+                    let offsets = join_all(nodes.iter().map(|node| self.applied_offset(node.id))).await;
+                    offsets.into_iter().flatten().max().unwrap_or_default()
+                }
+            };
+            let wait_for = |id: i32| async move {
+                while self
+                    .applied_offset(id)
+                    .await
+                    .is_ok_and(|offset| offset < committed)
+                {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+            };
+            join_all(nodes.iter().map(|node| wait_for(node.id))).await;
+            Ok(())
+        })
     }
 
     /// Asks a node for the offset of its metadata image, which ApiVersions gives as the epoch of the

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 
 use super::executor::Reports;
 use super::layout::{Broker, Disk, Drain, Layout, PartitionLayout, Replica};
@@ -76,23 +76,26 @@ pub async fn look_to_plan(cluster: &Cluster) -> ToolResult<Layout> {
 }
 
 /// The reports fail if a live broker does not answer, because its silence must not pass for a lack of damage.
-pub(super) async fn look_with_reports(cluster: &Cluster) -> ToolResult<(Layout, ClusterResult<Reports>)> {
-    let mut layout = look(cluster).await?;
-    let impatient = impatient(cluster, BROKER_TIMEOUT);
-    retention::add_to(&mut layout, &impatient).await?;
-    let mut reports = Reports::new();
-    let mut silence = Ok(());
-    for (id, answer) in ask_for_reports(&impatient, |id| layout.is_live(id)).await {
-        match answer {
-            Ok(report) => reports.extend(report.map(|report| (id, report))),
-            Err(error) => silence = Err(error),
+pub(super) fn look_with_reports(
+    cluster: &Cluster,
+) -> BoxFuture<'_, ToolResult<(Layout, ClusterResult<Reports>)>> {
+    Box::pin(async move {
+        let mut layout = look(cluster).await?;
+        let impatient = impatient(cluster, BROKER_TIMEOUT);
+        retention::add_to(&mut layout, &impatient).await?;
+        let mut reports = Reports::new();
+        let mut silence = Ok(());
+        for (id, answer) in ask_for_reports(&impatient, |id| layout.is_live(id)).await {
+            match answer {
+                Ok(report) => reports.extend(report.map(|report| (id, report))),
+                Err(error) => silence = Err(error),
+            }
         }
-    }
-    // An older broker names none.
-    let in_maintenance = reports.values().flat_map(|it| it.in_maintenance.iter().copied());
-    layout.in_maintenance = Vec::from_iter(BTreeSet::from_iter(in_maintenance));
-    heed_full_disks(&mut layout, &reports);
-    Ok((layout, silence.map(|()| reports)))
+        let in_maintenance = reports.values().flat_map(|it| it.in_maintenance.iter().copied());
+        layout.in_maintenance = Vec::from_iter(BTreeSet::from_iter(in_maintenance));
+        heed_full_disks(&mut layout, &reports);
+        Ok((layout, silence.map(|()| reports)))
+    })
 }
 
 /// A disk may refuse appends although it has free bytes: for lack of inodes, under a quota, or because of

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep};
 
 use crate::configs::{Values, is_marked, is_of_rule, is_protection, is_refusal};
@@ -67,8 +67,8 @@ impl Destination {
                 .try_for_each(|answer| answer.map(drop))
                 .at_destination()?;
             refuse!(
-                "{} is not kavka, or one that is too old. Nothing else takes records at given offsets. MirrorMaker 2 can \
-                 copy to it, with other offsets.",
+                "{} is not kavka. Nothing else takes records at given offsets. MirrorMaker 2 can copy to it, \
+                 with other offsets.",
                 listed(&self.settings().bootstrap)
             );
         }
@@ -81,7 +81,9 @@ impl Destination {
         leader: i32,
         appends: &[(TopicPartition, CopyAppend)],
     ) -> CopyResult<ByPartition<CopyAnswer>> {
-        let (answers, throttle) = Box::pin(self.cluster.copy_append(leader, appends, self.second * 2))
+        let (answers, throttle) = self
+            .cluster
+            .copy_append(leader, appends, self.second * 2)
             .await
             .at_destination()?;
         if !throttle.is_zero() {
@@ -131,35 +133,37 @@ impl Destination {
     }
 
     /// Asks the destination's controller whether it would create this topic. A broker's view may be old.
-    pub async fn try_creation(
-        &self,
-        name: &str,
+    pub fn try_creation<'a>(
+        &'a self,
+        name: &'a str,
         partitions: usize,
         replicas: i16,
-        configs: &Values,
-    ) -> ClusterResult<()> {
-        let configs = configs.iter().map(|(key, value)| {
-            CreatableTopicConfig::default()
-                .with_name(text(key))
-                .with_value(Some(text(value)))
-        });
-        let topic = CreatableTopic::default()
-            .with_name(topic_name(name))
-            .with_num_partitions(partitions as i32)
-            .with_replication_factor(replicas)
-            .with_configs(configs.collect());
-        let request = |_| {
-            CreateTopicsRequest::default()
-                .with_topics(vec![topic.clone()])
-                .with_validate_only(true)
-        };
-        let read = |response: CreateTopicsResponse| {
-            response
-                .topics
-                .iter()
-                .try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
-        };
-        Box::pin(self.cluster.call(Route::Any, request, read)).await
+        configs: &'a Values,
+    ) -> BoxFuture<'a, ClusterResult<()>> {
+        Box::pin(async move {
+            let configs = configs.iter().map(|(key, value)| {
+                CreatableTopicConfig::default()
+                    .with_name(text(key))
+                    .with_value(Some(text(value)))
+            });
+            let topic = CreatableTopic::default()
+                .with_name(topic_name(name))
+                .with_num_partitions(partitions as i32)
+                .with_replication_factor(replicas)
+                .with_configs(configs.collect());
+            let request = |_| {
+                CreateTopicsRequest::default()
+                    .with_topics(vec![topic.clone()])
+                    .with_validate_only(true)
+            };
+            let read = |response: CreateTopicsResponse| {
+                response
+                    .topics
+                    .iter()
+                    .try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
+            };
+            Box::pin(self.cluster.call(Route::Any, request, read)).await
+        })
     }
 
     /// Like `try_creation`, with a made-up size. So the rules for topics, which come last, do not count.
@@ -171,21 +175,23 @@ impl Destination {
     }
 
     /// Returns the topics that keep their marks.
-    pub(crate) async fn delete_marks(&self, names: &[String]) -> CopyResult<Failures> {
-        let removal = |name: &String| {
-            (
-                ConfigResource::topic(name),
-                vec![ConfigChange::Delete(MARK_KEY.to_owned())],
-            )
-        };
-        let results = Box::pin(self.cluster.alter_configs(&names.iter().map(removal).collect()))
-            .await
-            .at_destination()?;
-        let failures = results.into_iter().filter_map(|(topic, result)| {
-            let error = about(&topic.name, &result.err()?);
-            Some((topic.name.to_string(), CopyError::Destination(error)))
-        });
-        Ok(failures.collect())
+    pub(crate) fn delete_marks<'a>(&'a self, names: &'a [String]) -> BoxFuture<'a, CopyResult<Failures>> {
+        Box::pin(async move {
+            let removal = |name: &String| {
+                (
+                    ConfigResource::topic(name),
+                    vec![ConfigChange::Delete(MARK_KEY.to_owned())],
+                )
+            };
+            let results = Box::pin(self.cluster.alter_configs(&names.iter().map(removal).collect()))
+                .await
+                .at_destination()?;
+            let failures = results.into_iter().filter_map(|(topic, result)| {
+                let error = about(&topic.name, &result.err()?);
+                Some((topic.name.to_string(), CopyError::Destination(error)))
+            });
+            Ok(failures.collect())
+        })
     }
 
     /// Sets the configs of topics. A value that is refused holds up no other, except the mark on a protected

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Command;
-use futures_util::future::{join_all, try_join, try_join_all, try_join3};
+use futures_util::future::{BoxFuture, join_all, try_join, try_join_all, try_join3};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -141,71 +141,74 @@ fn cannot_tell(node: i32, error: &ClusterError) -> String {
 
 /// Gathers what the verdict on `node` needs: first the brokers that answer with up-to-date metadata, then the
 /// replicas and min ISRs, and last the topics that this user cannot see.
-pub async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<Findings> {
-    let brokers = cluster.nodes().await?;
-    let quorum = cluster.describe_committed_quorum().await.map_err(|error| {
-        ClusterError::api(error.code(), format!("The quorum cannot be described: {error}"))
-    })?;
-    // The last committed record of the metadata log is the one before the high watermark.
-    let committed = quorum.partition.high_watermark.saturating_sub(1);
-    // Three things are asked at once: each broker's state, the voters if `node` is one, and the log
-    // directories of `node`. Only a failure to watch the voters ends the check here. The other two keep their
-    // errors inside an `Ok`, to be judged below.
-    let probes = async { Ok(join_all(brokers.iter().map(|broker| probe(cluster, broker, committed))).await) };
-    let voters = async {
-        match quorum.has_voter(node) {
-            true => cluster.watch_voters(node).await.map(Some),
-            false => Ok(None),
-        }
-    };
-    let own_log_dirs = async {
-        match brokers.iter().find(|broker| broker.id == node) {
-            Some(broker) => Ok(log_dirs_of(cluster, broker).await),
-            // This error is used only if the metadata below lists the node, so it has started meanwhile.
-            None => Ok(Err(ClusterError::Unanswered(
-                "It has only just started.".to_owned(),
-            ))),
-        }
-    };
-    let (probes, voters, own_log_dirs) = try_join3(probes, voters, own_log_dirs).await?;
-    let (mut findings, mut up_to_date) = (Findings::default(), Vec::new());
-    for (broker, probe) in brokers.iter().zip(probes) {
-        match probe {
-            Ok(()) => up_to_date.push(broker),
-            Err(reason) => drop(findings.doubtful_brokers.insert(broker.id, reason.to_string())),
-        }
-    }
-    findings.up_to_date_brokers = up_to_date.iter().map(|broker| broker.id).collect();
-
-    // The partitions are read last, and from a broker whose view has just proved fresh.
-    let none_is_up_to_date =
-        || ClusterError::Unanswered("No broker answers with the present metadata.".to_owned());
-    let source = cluster.only_at(up_to_date.first().ok_or_else(none_is_up_to_date)?.address.clone());
-    let (metadata, reassignments) = try_join(source.metadata(None), source.list_reassignments()).await?;
-    if let Some(error) = metadata.topics.values().find_map(|topic| topic.as_ref().err()) {
-        return Err(error.clone());
-    }
-    if !is_known(&source, &quorum, &metadata, node).await? {
-        return Err(ClusterError::Invalid(
-            "The cluster knows no node with this id.".to_owned(),
-        ));
-    }
-    let min_isrs = highest_min_isrs(cluster, &up_to_date, &topics_in_sync_on(&metadata, node)).await?;
-    // A topic without `node` in an ISR, or one that was just deleted, gets the min ISR 0, which always holds.
-    findings.sets = ReplicaSet::of_partitions(&metadata, &reassignments, |topic| {
-        min_isrs.get(topic).copied().unwrap_or(0)
-    });
-    findings.sets.extend(voters);
-
-    // ACLs may hide topics from the metadata. The log directories still show them.
-    if metadata.brokers.iter().any(|broker| broker.id == node) {
-        let log_dirs = match findings.up_to_date_brokers.contains(&node) {
-            true => own_log_dirs?,
-            false => log_dirs_around(cluster, &up_to_date, own_log_dirs, &source).await?,
+pub fn investigate(cluster: &Cluster, node: i32) -> BoxFuture<'_, ClusterResult<Findings>> {
+    Box::pin(async move {
+        let brokers = cluster.nodes().await?;
+        let quorum = cluster.describe_committed_quorum().await.map_err(|error| {
+            ClusterError::api(error.code(), format!("The quorum cannot be described: {error}"))
+        })?;
+        // The last committed record of the metadata log is the one before the high watermark.
+        let committed = quorum.partition.high_watermark.saturating_sub(1);
+        // Three things are asked at once: each broker's state, the voters if `node` is one, and the log
+        // directories of `node`. Only a failure to watch the voters ends the check here. The other two keep their
+        // errors inside an `Ok`, to be judged below.
+        let probes =
+            async { Ok(join_all(brokers.iter().map(|broker| probe(cluster, broker, committed))).await) };
+        let voters = async {
+            match quorum.has_voter(node) {
+                true => cluster.watch_voters(node).await.map(Some),
+                false => Ok(None),
+            }
         };
-        findings.hidden_topics = source.hidden_topics(&metadata, log_dirs.iter()).await?;
-    }
-    Ok(findings)
+        let own_log_dirs = async {
+            match brokers.iter().find(|broker| broker.id == node) {
+                Some(broker) => Ok(log_dirs_of(cluster, broker).await),
+                // This error is used only if the metadata below lists the node, so it has started meanwhile.
+                None => Ok(Err(ClusterError::Unanswered(
+                    "It has only just started.".to_owned(),
+                ))),
+            }
+        };
+        let (probes, voters, own_log_dirs) = try_join3(probes, voters, own_log_dirs).await?;
+        let (mut findings, mut up_to_date) = (Findings::default(), Vec::new());
+        for (broker, probe) in brokers.iter().zip(probes) {
+            match probe {
+                Ok(()) => up_to_date.push(broker),
+                Err(reason) => drop(findings.doubtful_brokers.insert(broker.id, reason.to_string())),
+            }
+        }
+        findings.up_to_date_brokers = up_to_date.iter().map(|broker| broker.id).collect();
+
+        // The partitions are read last, and from a broker whose view has just proved fresh.
+        let none_is_up_to_date =
+            || ClusterError::Unanswered("No broker answers with the present metadata.".to_owned());
+        let source = cluster.only_at(up_to_date.first().ok_or_else(none_is_up_to_date)?.address.clone());
+        let (metadata, reassignments) = try_join(source.metadata(None), source.list_reassignments()).await?;
+        if let Some(error) = metadata.topics.values().find_map(|topic| topic.as_ref().err()) {
+            return Err(error.clone());
+        }
+        if !is_known(&source, &quorum, &metadata, node).await? {
+            return Err(ClusterError::Invalid(
+                "The cluster knows no node with this id.".to_owned(),
+            ));
+        }
+        let min_isrs = highest_min_isrs(cluster, &up_to_date, &topics_in_sync_on(&metadata, node)).await?;
+        // A topic without `node` in an ISR, or one that was just deleted, gets the min ISR 0, which always holds.
+        findings.sets = ReplicaSet::of_partitions(&metadata, &reassignments, |topic| {
+            min_isrs.get(topic).copied().unwrap_or(0)
+        });
+        findings.sets.extend(voters);
+
+        // ACLs may hide topics from the metadata. The log directories still show them.
+        if metadata.brokers.iter().any(|broker| broker.id == node) {
+            let log_dirs = match findings.up_to_date_brokers.contains(&node) {
+                true => own_log_dirs?,
+                false => log_dirs_around(cluster, &up_to_date, own_log_dirs, &source).await?,
+            };
+            findings.hidden_topics = source.hidden_topics(&metadata, log_dirs.iter()).await?;
+        }
+        Ok(findings)
+    })
 }
 
 /// The topics that have `node` in the ISR of any partition.

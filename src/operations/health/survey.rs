@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{LocalBoxFuture, join, join_all};
 use tokio::time::Instant;
 
 use super::overview::{Answers, BrokerAnswers};
@@ -33,69 +33,69 @@ pub struct Depth {
     pub mirrors: bool,
 }
 
-pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
-    let nodes = cluster.nodes().await?;
-    // The first round needs only the list of brokers.
-    let began = Instant::now();
-    let (registrations, quorum, reassignments, metadata, brokers, commits, bootstrap) = tokio::join!(
-        cluster.registrations_with_fenced(),
-        cluster.describe_quorum_with_report(),
-        cluster.list_reassignments(),
-        cluster.metadata(None),
-        join_all(nodes.iter().map(|node| ask_broker(cluster, node, began))),
-        cluster.commits_of_all_groups(if depth.lags { &nodes } else { &[] }),
-        routes::ask_bootstrap(cluster),
-    );
-    let mut brokers = BTreeMap::from_iter(brokers);
-    // A leader that has just lost its majority still describes the quorum for some seconds, but lists the
-    // reassignments only when all its changes are committed. If that has timed out, it is asked again.
-    let quorum = match quorum {
-        Ok(_) if has_timed_out(&reassignments) => cluster.describe_quorum_with_report().await,
-        quorum => quorum,
-    };
-    if has_timed_out(&quorum) {
-        join_all(brokers.values_mut().map(|broker| renew_report(cluster, broker))).await;
-    }
-    // The second round needs the metadata.
-    // `open_transactions::ask` learns of transactions only from the reports, so with none it asks nothing.
-    let reports = match depth.transactions {
-        true => Vec::from_iter(brokers.values().map(|broker| (&broker.node, &broker.report))),
-        false => Vec::new(),
-    };
-    let ((min_isrs, hidden_topics, lags), transactions, retentions, reports_of_fenced) = tokio::join!(
-        ask_of_topics(cluster, &metadata, &brokers, &commits),
-        open_transactions::ask(cluster, &reports, &metadata),
-        large_topics::retentions(cluster, &brokers),
-        ask_fenced_brokers(cluster, &registrations)
-    );
-    let backlogs = match (&metadata, &lags) {
-        (Ok(metadata), Ok(lags)) => groups::clues::ask(cluster, metadata, lags, now_ms(&brokers)).await,
-        _ => Default::default(),
-    };
-    let for_mirrors = metadata.as_ref().ok().filter(|_| depth.mirrors);
-    Ok(Answers {
-        mirrors: mirrors::ask(cluster, for_mirrors, now_ms(&brokers)).await,
-        has_ignored_protection: has_ignored(cluster, &brokers, PROTECTED_TOPICS, |it| !it.version.is_empty())
-            .await,
-        has_ignored_rules: has_ignored(cluster, &brokers, RULE_PREFIX, |it| it.topic_rules.is_some()).await,
-        has_ignored_checks: has_ignored(cluster, &brokers, CHECK_PREFIX, |it| it.schema_checks.is_some())
-            .await,
-        has_ignored_healing: has_ignored_healing(cluster, &brokers).await,
-        use_of_new_topics: use_of_new_topics(cluster, &brokers, &registrations).await,
-        backlogs,
-        bootstrap,
-        brokers,
-        registrations,
-        reports_of_fenced,
-        quorum,
-        metadata,
-        reassignments,
-        min_isrs,
-        hidden_topics,
-        lags,
-        coordinator_failures: commits.failures,
-        transactions,
-        retentions,
+pub fn ask(cluster: &Cluster, depth: Depth) -> LocalBoxFuture<'_, ClusterResult<Answers>> {
+    Box::pin(async move {
+        let nodes = cluster.nodes().await?;
+        // The first round needs only the list of brokers.
+        let began = Instant::now();
+        let (registrations, quorum, reassignments, metadata, brokers, commits, bootstrap) = tokio::join!(
+            cluster.registrations_with_fenced(),
+            cluster.describe_quorum_with_report(),
+            cluster.list_reassignments(),
+            cluster.metadata(None),
+            join_all(nodes.iter().map(|node| ask_broker(cluster, node, began))),
+            cluster.commits_of_all_groups(if depth.lags { &nodes } else { &[] }),
+            routes::ask_bootstrap(cluster),
+        );
+        let mut brokers = BTreeMap::from_iter(brokers);
+        // A leader that has just lost its majority still describes the quorum for some seconds, but lists the
+        // reassignments only when all its changes are committed. If that has timed out, it is asked again.
+        let quorum = match quorum {
+            Ok(_) if has_timed_out(&reassignments) => cluster.describe_quorum_with_report().await,
+            quorum => quorum,
+        };
+        if has_timed_out(&quorum) {
+            join_all(brokers.values_mut().map(|broker| renew_report(cluster, broker))).await;
+        }
+        // The second round needs the metadata.
+        // `open_transactions::ask` learns of transactions only from the reports, so with none it asks nothing.
+        let reports = match depth.transactions {
+            true => Vec::from_iter(brokers.values().map(|broker| (&broker.node, &broker.report))),
+            false => Vec::new(),
+        };
+        let ((min_isrs, hidden_topics, lags), transactions, retentions, reports_of_fenced) = tokio::join!(
+            ask_of_topics(cluster, &metadata, &brokers, &commits),
+            open_transactions::ask(cluster, &reports, &metadata),
+            large_topics::retentions(cluster, &brokers),
+            ask_fenced_brokers(cluster, &registrations)
+        );
+        let backlogs = match (&metadata, &lags) {
+            (Ok(metadata), Ok(lags)) => groups::clues::ask(cluster, metadata, lags, now_ms(&brokers)).await,
+            _ => Default::default(),
+        };
+        let for_mirrors = metadata.as_ref().ok().filter(|_| depth.mirrors);
+        Ok(Answers {
+            mirrors: mirrors::ask(cluster, for_mirrors, now_ms(&brokers)).await,
+            has_ignored_protection: has_ignored(cluster, &brokers, PROTECTED_TOPICS).await,
+            has_ignored_rules: has_ignored(cluster, &brokers, RULE_PREFIX).await,
+            has_ignored_checks: has_ignored(cluster, &brokers, CHECK_PREFIX).await,
+            has_ignored_healing: has_ignored_healing(cluster, &brokers).await,
+            use_of_new_topics: use_of_new_topics(cluster, &brokers, &registrations).await,
+            backlogs,
+            bootstrap,
+            brokers,
+            registrations,
+            reports_of_fenced,
+            quorum,
+            metadata,
+            reassignments,
+            min_isrs,
+            hidden_topics,
+            lags,
+            coordinator_failures: commits.failures,
+            transactions,
+            retentions,
+        })
     })
 }
 
@@ -109,14 +109,9 @@ fn now_ms(brokers: &BTreeMap<i32, BrokerAnswers>) -> i64 {
 
 /// True if the cluster's configs have a key with this prefix, although no broker knows it. Such a broker
 /// shows the key, but not its value.
-async fn has_ignored(
-    cluster: &Cluster,
-    brokers: &BTreeMap<i32, BrokerAnswers>,
-    prefix: &str,
-    knows: fn(&NodeReport) -> bool,
-) -> bool {
-    let mut reports = brokers.values().flat_map(|it| it.report.iter().flatten());
-    if reports.any(knows) || brokers.values().all(|it| it.log_dirs.is_err()) {
+async fn has_ignored(cluster: &Cluster, brokers: &BTreeMap<i32, BrokerAnswers>, prefix: &str) -> bool {
+    let has_kavka = brokers.values().any(|it| matches!(it.report, Ok(Some(_))));
+    if has_kavka || brokers.values().all(|it| it.log_dirs.is_err()) {
         return false;
     }
     let stored = cluster.configs_of(&ConfigResource::broker_default()).await;

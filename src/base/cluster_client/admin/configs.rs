@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 
 use crate::{Cluster, ClusterError, ClusterResult, Route, check, text};
 use kavka_concepts::{ConfigResource, ConfigResourceType, move_condition};
@@ -113,34 +113,37 @@ impl Cluster {
         self.ask_configs(resources, None, true).await
     }
 
-    async fn ask_configs(
-        &self,
-        resources: &[ConfigResource],
-        keys: Option<&[&str]>,
+    fn ask_configs<'a>(
+        &'a self,
+        resources: &'a [ConfigResource],
+        keys: Option<&'a [&'a str]>,
         with_synonyms: bool,
-    ) -> ClusterResult<ByResource<Vec<ConfigEntry>>> {
-        let encode = |resource: &&ConfigResource| {
-            DescribeConfigsResource::default()
-                .with_resource_type(resource.resource_type.id())
-                .with_resource_name(text(&resource.name))
-                .with_configuration_keys(keys.map(|keys| keys.iter().map(|key| text(key)).collect()))
-        };
-        let read = |response: DescribeConfigsResponse| {
-            let results = response.results.into_iter().map(|answer| {
-                let result = check(answer.error_code, answer.error_message.as_ref()).map(|()| answer.configs);
-                (resource_of(answer.resource_type, &answer.resource_name), result)
-            });
-            results.collect()
-        };
-        let build = |some: &[&ConfigResource]| {
-            DescribeConfigsRequest::default()
-                .with_resources(some.iter().map(encode).collect())
-                .with_include_synonyms(with_synonyms)
-        };
-        // The configs of a broker and its loggers are always described by that broker.
-        let asks_its_node = |_: &ConfigResource| true;
-        self.call_nodes(by_node(resources, asks_its_node), build, read)
-            .await
+    ) -> BoxFuture<'a, ClusterResult<ByResource<Vec<ConfigEntry>>>> {
+        Box::pin(async move {
+            let encode = |resource: &&ConfigResource| {
+                DescribeConfigsResource::default()
+                    .with_resource_type(resource.resource_type.id())
+                    .with_resource_name(text(&resource.name))
+                    .with_configuration_keys(keys.map(|keys| keys.iter().map(|key| text(key)).collect()))
+            };
+            let read = |response: DescribeConfigsResponse| {
+                let results = response.results.into_iter().map(|answer| {
+                    let result =
+                        check(answer.error_code, answer.error_message.as_ref()).map(|()| answer.configs);
+                    (resource_of(answer.resource_type, &answer.resource_name), result)
+                });
+                results.collect()
+            };
+            let build = |some: &[&ConfigResource]| {
+                DescribeConfigsRequest::default()
+                    .with_resources(some.iter().map(encode).collect())
+                    .with_include_synonyms(with_synonyms)
+            };
+            // The configs of a broker and its loggers are always described by that broker.
+            let asks_its_node = |_: &ConfigResource| true;
+            self.call_nodes(by_node(resources, asks_its_node), build, read)
+                .await
+        })
     }
 
     /// Describes all configs of one resource, with their synonyms.
@@ -167,37 +170,40 @@ impl Cluster {
         only(self.send_changes(&changes, true).await?)
     }
 
-    async fn send_changes(
-        &self,
-        changes: &BTreeMap<ConfigResource, Vec<ConfigChange>>,
+    fn send_changes<'a>(
+        &'a self,
+        changes: &'a BTreeMap<ConfigResource, Vec<ConfigChange>>,
         validate_only: bool,
-    ) -> ClusterResult<ByResource<()>> {
-        let encode = |resource: &&ConfigResource| {
-            AlterConfigsResource::default()
-                .with_resource_type(resource.resource_type.id())
-                .with_resource_name(text(&resource.name))
-                .with_configs(changes[*resource].iter().map(ConfigChange::encode).collect())
-        };
-        let read = |response: IncrementalAlterConfigsResponse| {
-            let results = response.responses.iter().map(|answer| {
-                let result = check(answer.error_code, answer.error_message.as_ref());
-                (resource_of(answer.resource_type, &answer.resource_name), result)
-            });
-            results.collect()
-        };
-        // A change of a broker's configs goes to that broker, which checks it before it forwards it. A client
-        // that talks to controllers sends it to the active one instead. Loggers always change on their own
-        // node.
-        let asks_its_node = |resource: &ConfigResource| {
-            !self.settings().uses_controllers || resource.resource_type == ConfigResourceType::BrokerLogger
-        };
-        let build = |some: &[&ConfigResource]| {
-            IncrementalAlterConfigsRequest::default()
-                .with_resources(some.iter().map(encode).collect())
-                .with_validate_only(validate_only)
-        };
-        self.call_nodes(by_node(changes.keys(), asks_its_node), build, read)
-            .await
+    ) -> BoxFuture<'a, ClusterResult<ByResource<()>>> {
+        Box::pin(async move {
+            let encode = |resource: &&ConfigResource| {
+                AlterConfigsResource::default()
+                    .with_resource_type(resource.resource_type.id())
+                    .with_resource_name(text(&resource.name))
+                    .with_configs(changes[*resource].iter().map(ConfigChange::encode).collect())
+            };
+            let read = |response: IncrementalAlterConfigsResponse| {
+                let results = response.responses.iter().map(|answer| {
+                    let result = check(answer.error_code, answer.error_message.as_ref());
+                    (resource_of(answer.resource_type, &answer.resource_name), result)
+                });
+                results.collect()
+            };
+            // A change of a broker's configs goes to that broker, which checks it before it forwards it. A client
+            // that talks to controllers sends it to the active one instead. Loggers always change on their own
+            // node.
+            let asks_its_node = |resource: &ConfigResource| {
+                !self.settings().uses_controllers
+                    || resource.resource_type == ConfigResourceType::BrokerLogger
+            };
+            let build = |some: &[&ConfigResource]| {
+                IncrementalAlterConfigsRequest::default()
+                    .with_resources(some.iter().map(encode).collect())
+                    .with_validate_only(validate_only)
+            };
+            self.call_nodes(by_node(changes.keys(), asks_its_node), build, read)
+                .await
+        })
     }
 
     pub async fn alter_configs_of(

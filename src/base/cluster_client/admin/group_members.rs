@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 
 use crate::{ByGroup, Cluster, ClusterError, ClusterResult, Node, check, text};
 use kavka_concepts::{TopicPartition, embedded_protocol};
@@ -60,25 +61,30 @@ pub fn is_consumer_protocol(protocol_type: &str) -> bool {
 
 impl Cluster {
     /// Describes consumer and classic groups. Kafka 3.9 calls a group that does not exist `Dead`.
-    pub async fn describe_consumer_groups(&self, groups: &[String]) -> ByGroup<GroupDescription> {
-        let mut described = self.describe_as_consumer_groups(groups).await;
-        // A group that ConsumerGroupDescribe does not find, or cannot be asked about, may be a classic one.
-        let mut maybe_classic = Vec::new();
-        for (group, result) in &described {
-            if is_not_found(result) || has_failed_with(result, ErrorCode::UnsupportedVersion) {
-                maybe_classic.push(group.clone());
+    pub fn describe_consumer_groups<'a>(
+        &'a self,
+        groups: &'a [String],
+    ) -> BoxFuture<'a, ByGroup<GroupDescription>> {
+        Box::pin(async move {
+            let mut described = self.describe_as_consumer_groups(groups).await;
+            // A group that ConsumerGroupDescribe does not find, or cannot be asked about, may be a classic one.
+            let mut maybe_classic = Vec::new();
+            for (group, result) in &described {
+                if is_not_found(result) || has_failed_with(result, ErrorCode::UnsupportedVersion) {
+                    maybe_classic.push(group.clone());
+                }
             }
-        }
-        for (group, result) in self.describe_as_classic_groups(&maybe_classic).await {
-            // If neither request finds the group, the first error stays. For a group of a third type, its
-            // message says better why.
-            let is_found_by_neither =
-                is_not_found(&result) && described.get(&group).is_some_and(is_not_found);
-            if !is_found_by_neither {
-                described.insert(group, result);
+            for (group, result) in self.describe_as_classic_groups(&maybe_classic).await {
+                // If neither request finds the group, the first error stays. For a group of a third type, its
+                // message says better why.
+                let is_found_by_neither =
+                    is_not_found(&result) && described.get(&group).is_some_and(is_not_found);
+                if !is_found_by_neither {
+                    described.insert(group, result);
+                }
             }
-        }
-        described
+            described
+        })
     }
 
     async fn describe_as_consumer_groups(&self, groups: &[String]) -> ByGroup<GroupDescription> {
@@ -103,15 +109,20 @@ impl Cluster {
         self.call_coordinators(ANY_VERSION, groups, request, read).await
     }
 
-    pub async fn describe_share_groups(&self, groups: &[String]) -> ByGroup<GroupDescription> {
-        let request = |_, groups| ShareGroupDescribeRequest::default().with_group_ids(groups);
-        let read = |response: ShareGroupDescribeResponse, node: &Node| {
-            let groups = response.groups.iter();
-            groups
-                .map(|group| (group.group_id.to_string(), share_group(group, node)))
-                .collect()
-        };
-        self.call_coordinators(ANY_VERSION, groups, request, read).await
+    pub fn describe_share_groups<'a>(
+        &'a self,
+        groups: &'a [String],
+    ) -> BoxFuture<'a, ByGroup<GroupDescription>> {
+        Box::pin(async move {
+            let request = |_, groups| ShareGroupDescribeRequest::default().with_group_ids(groups);
+            let read = |response: ShareGroupDescribeResponse, node: &Node| {
+                let groups = response.groups.iter();
+                groups
+                    .map(|group| (group.group_id.to_string(), share_group(group, node)))
+                    .collect()
+            };
+            self.call_coordinators(ANY_VERSION, groups, request, read).await
+        })
     }
 
     /// Removes members from a classic or consumer group. A member that has already left is no failure.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::{BoxFuture, join_all, try_join_all};
 
 use crate::coordinators::FIRST_OFFSET_FETCH_WITH_MANY_GROUPS;
 use crate::{
@@ -68,22 +68,24 @@ impl Cluster {
     }
 
     /// Like [`Self::list_groups`], but without retries. It also returns the error of each broker that failed.
-    pub async fn list_reachable_groups(
+    pub fn list_reachable_groups(
         &self,
-    ) -> ClusterResult<(Vec<ListedGroup>, BTreeMap<i32, ClusterError>)> {
-        let brokers = self.nodes().await?;
-        let ask = async |broker: &Node| self.only_at(broker.address.clone()).groups_of(broker.id).await;
-        let answers = join_all(brokers.iter().map(ask)).await;
-        let (mut lists, mut failures) = (Vec::new(), BTreeMap::new());
-        for (broker, answer) in brokers.iter().zip(answers) {
-            match answer {
-                Ok(list) => lists.push(list),
-                Err(error) => {
-                    failures.insert(broker.id, error);
+    ) -> BoxFuture<'_, ClusterResult<(Vec<ListedGroup>, BTreeMap<i32, ClusterError>)>> {
+        Box::pin(async move {
+            let brokers = self.nodes().await?;
+            let ask = async |broker: &Node| self.only_at(broker.address.clone()).groups_of(broker.id).await;
+            let answers = join_all(brokers.iter().map(ask)).await;
+            let (mut lists, mut failures) = (Vec::new(), BTreeMap::new());
+            for (broker, answer) in brokers.iter().zip(answers) {
+                match answer {
+                    Ok(list) => lists.push(list),
+                    Err(error) => {
+                        failures.insert(broker.id, error);
+                    }
                 }
             }
-        }
-        Ok((each_once(lists), failures))
+            Ok((each_once(lists), failures))
+        })
     }
 
     async fn groups_of(&self, broker: i32) -> ClusterResult<Vec<ListedGroup>> {
@@ -158,27 +160,29 @@ impl Cluster {
         self.fetch_offsets(groups, true).await
     }
 
-    async fn fetch_offsets(
-        &self,
-        groups: &[String],
+    fn fetch_offsets<'a>(
+        &'a self,
+        groups: &'a [String],
         require_stable: bool,
-    ) -> ByGroup<GroupOffsets<CommittedOffset>> {
-        let wanted = |group| {
-            OffsetFetchRequestGroup::default()
-                .with_group_id(group)
-                .with_topics(None)
-        };
-        let request = |version, groups: Vec<GroupId>| {
-            offset_fetch_request(version, groups.into_iter().map(wanted).collect(), require_stable)
-        };
-        let read = |response: OffsetFetchResponse, _: &Node| {
-            groups_in(response)
-                .iter()
-                .map(|group| (group.group_id.to_string(), offsets_of(group)))
-                .collect()
-        };
-        self.call_coordinators(LAST_VERSION_WITH_TOPIC_NAMES, groups, request, read)
-            .await
+    ) -> BoxFuture<'a, ByGroup<GroupOffsets<CommittedOffset>>> {
+        Box::pin(async move {
+            let wanted = |group| {
+                OffsetFetchRequestGroup::default()
+                    .with_group_id(group)
+                    .with_topics(None)
+            };
+            let request = |version, groups: Vec<GroupId>| {
+                offset_fetch_request(version, groups.into_iter().map(wanted).collect(), require_stable)
+            };
+            let read = |response: OffsetFetchResponse, _: &Node| {
+                groups_in(response)
+                    .iter()
+                    .map(|group| (group.group_id.to_string(), offsets_of(group)))
+                    .collect()
+            };
+            self.call_coordinators(LAST_VERSION_WITH_TOPIC_NAMES, groups, request, read)
+                .await
+        })
     }
 
     /// Commits offsets from outside the group. The coordinator refuses that while the group has members.
@@ -195,81 +199,86 @@ impl Cluster {
     }
 
     /// Like [`Self::alter_committed_offsets`], with the metadata of each offset. It commits no leader epoch.
-    pub async fn commit_with_metadata(
-        &self,
-        group: &str,
-        offsets: &[(TopicPartition, i64, String)],
-    ) -> ClusterResult<ByPartition<()>> {
-        let request = |_| {
-            let entries = offsets.iter().map(|(partition, offset, metadata)| {
-                let entry = OffsetCommitRequestPartition::default().with_partition_index(partition.partition);
-                let entry = entry.with_committed_metadata(Some(text(metadata)));
-                (partition, entry.with_committed_offset(*offset))
-            });
-            let topics = by_topic(entries).map(|(name, entries)| {
-                OffsetCommitRequestTopic::default()
-                    .with_name(name)
-                    .with_partitions(entries)
-            });
-            OffsetCommitRequest::default()
-                .with_group_id(GroupId(text(group)))
-                .with_topics(topics.collect())
-        };
-        let read = |response: OffsetCommitResponse| {
-            let mut results = ByPartition::new();
-            for topic in &response.topics {
-                for answer in &topic.partitions {
-                    let partition = TopicPartition::new(topic.name.as_str(), answer.partition_index);
-                    match check(answer.error_code, None) {
-                        // The coordinator may have moved. Failing the whole attempt makes the call retry.
-                        Err(error) if error.is_misrouted() => return Err(error),
-                        result => {
-                            results.insert(partition, result);
+    pub fn commit_with_metadata<'a>(
+        &'a self,
+        group: &'a str,
+        offsets: &'a [(TopicPartition, i64, String)],
+    ) -> BoxFuture<'a, ClusterResult<ByPartition<()>>> {
+        Box::pin(async move {
+            let request = |_| {
+                let entries = offsets.iter().map(|(partition, offset, metadata)| {
+                    let entry =
+                        OffsetCommitRequestPartition::default().with_partition_index(partition.partition);
+                    let entry = entry.with_committed_metadata(Some(text(metadata)));
+                    (partition, entry.with_committed_offset(*offset))
+                });
+                let topics = by_topic(entries).map(|(name, entries)| {
+                    OffsetCommitRequestTopic::default()
+                        .with_name(name)
+                        .with_partitions(entries)
+                });
+                OffsetCommitRequest::default()
+                    .with_group_id(GroupId(text(group)))
+                    .with_topics(topics.collect())
+            };
+            let read = |response: OffsetCommitResponse| {
+                let mut results = ByPartition::new();
+                for topic in &response.topics {
+                    for answer in &topic.partitions {
+                        let partition = TopicPartition::new(topic.name.as_str(), answer.partition_index);
+                        match check(answer.error_code, None) {
+                            // The coordinator may have moved. Failing the whole attempt makes the call retry.
+                            Err(error) if error.is_misrouted() => return Err(error),
+                            result => {
+                                results.insert(partition, result);
+                            }
                         }
                     }
                 }
-            }
-            Ok(completed(
-                results,
-                offsets.iter().map(|(partition, ..)| partition.clone()),
-            ))
-        };
-        let route = Route::Coordinator(CoordinatorKind::Group, group);
-        self.call_up_to(LAST_VERSION_WITH_TOPIC_NAMES, route, request, read)
-            .await
+                Ok(completed(
+                    results,
+                    offsets.iter().map(|(partition, ..)| partition.clone()),
+                ))
+            };
+            let route = Route::Coordinator(CoordinatorKind::Group, group);
+            self.call_up_to(LAST_VERSION_WITH_TOPIC_NAMES, route, request, read)
+                .await
+        })
     }
 
-    pub async fn delete_committed_offsets(
-        &self,
-        group: &str,
-        partitions: &[TopicPartition],
-    ) -> ClusterResult<ByPartition<()>> {
-        let request = |_| {
-            let entry = |index| OffsetDeleteRequestPartition::default().with_partition_index(index);
-            let entries = partitions
-                .iter()
-                .map(|partition| (partition, entry(partition.partition)));
-            let topics = by_topic(entries).map(|(name, entries)| {
-                OffsetDeleteRequestTopic::default()
-                    .with_name(name)
-                    .with_partitions(entries)
-            });
-            OffsetDeleteRequest::default()
-                .with_group_id(GroupId(text(group)))
-                .with_topics(topics.collect())
-        };
-        let read = |response: OffsetDeleteResponse| {
-            check(response.error_code, None)?;
-            let mut results = ByPartition::new();
-            for topic in &response.topics {
-                for answer in &topic.partitions {
-                    let partition = TopicPartition::new(topic.name.as_str(), answer.partition_index);
-                    results.insert(partition, check(answer.error_code, None));
+    pub fn delete_committed_offsets<'a>(
+        &'a self,
+        group: &'a str,
+        partitions: &'a [TopicPartition],
+    ) -> BoxFuture<'a, ClusterResult<ByPartition<()>>> {
+        Box::pin(async move {
+            let request = |_| {
+                let entry = |index| OffsetDeleteRequestPartition::default().with_partition_index(index);
+                let entries = partitions
+                    .iter()
+                    .map(|partition| (partition, entry(partition.partition)));
+                let topics = by_topic(entries).map(|(name, entries)| {
+                    OffsetDeleteRequestTopic::default()
+                        .with_name(name)
+                        .with_partitions(entries)
+                });
+                OffsetDeleteRequest::default()
+                    .with_group_id(GroupId(text(group)))
+                    .with_topics(topics.collect())
+            };
+            let read = |response: OffsetDeleteResponse| {
+                check(response.error_code, None)?;
+                let mut results = ByPartition::new();
+                for topic in &response.topics {
+                    for answer in &topic.partitions {
+                        let partition = TopicPartition::new(topic.name.as_str(), answer.partition_index);
+                        results.insert(partition, check(answer.error_code, None));
+                    }
                 }
-            }
-            Ok(results)
-        };
-        self.call_coordinator(ANY_VERSION, group, request, read).await
+                Ok(results)
+            };
+            self.call_coordinator(ANY_VERSION, group, request, read).await
+        })
     }
 
     /// The coordinator refuses to delete a group that has members.

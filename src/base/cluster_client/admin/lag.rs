@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures_util::future::{join_all, try_join};
+use futures_util::future::{BoxFuture, join_all, try_join};
 
 use super::group_members::{GroupDescription, GroupMember};
 use super::groups::{groups_in, offset_fetch_request};
@@ -171,7 +171,7 @@ pub struct Position {
     pub unchanged_since_ms: Option<i64>,
     /// If the group keeps restarting, when its last runs began. Then both times are told between runs too.
     pub retried_since_ms: Option<i64>,
-    /// It is told whenever `unchanged_since_ms` is, except by older versions of kavka.
+    /// It is told whenever `unchanged_since_ms` is.
     pub earlier: Option<EarlierOffset>,
     /// A share group also finishes records beyond its start offset, so its coordinator counts its lag.
     share_lag: Option<i64>,
@@ -228,23 +228,25 @@ impl Position {
 
 impl Cluster {
     /// Asks each broker once for the groups that it coordinates.
-    pub async fn commits_of_all_groups(&self, brokers: &[Node]) -> Commits {
-        let ask = async |broker: &Node| {
-            let mut groups = BTreeMap::new();
-            let result = self
-                .only_at(broker.address.clone())
-                .add_commits(&mut groups)
-                .await;
-            (broker.id, groups, result)
-        };
-        let mut commits = Commits::default();
-        for (id, groups, result) in join_all(brokers.iter().map(ask)).await {
-            commits.groups.extend(groups);
-            if let Err(error) = result {
-                commits.failures.insert(id, error);
+    pub fn commits_of_all_groups<'a>(&'a self, brokers: &'a [Node]) -> BoxFuture<'a, Commits> {
+        Box::pin(async move {
+            let ask = async |broker: &Node| {
+                let mut groups = BTreeMap::new();
+                let result = self
+                    .only_at(broker.address.clone())
+                    .add_commits(&mut groups)
+                    .await;
+                (broker.id, groups, result)
+            };
+            let mut commits = Commits::default();
+            for (id, groups, result) in join_all(brokers.iter().map(ask)).await {
+                commits.groups.extend(groups);
+                if let Err(error) = result {
+                    commits.failures.insert(id, error);
+                }
             }
-        }
-        commits
+            commits
+        })
     }
 
     /// Adds the groups of one broker. `self` must come from `only_at`, which sends all requests to that

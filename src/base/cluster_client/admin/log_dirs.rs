@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::BoxFuture;
+
 use crate::{ByPartition, Cluster, ClusterError, ClusterResult, Route, by_topic, check, completed, text};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
@@ -114,21 +116,23 @@ impl Cluster {
         Ok(locations)
     }
 
-    async fn ask_for_log_dirs(
+    fn ask_for_log_dirs(
         &self,
         broker: i32,
         topics: Option<Vec<DescribableLogDirTopic>>,
-    ) -> ClusterResult<Vec<LogDir>> {
-        let request = |_| DescribeLogDirsRequest::default().with_topics(topics.clone());
-        let read = |response: DescribeLogDirsResponse| {
-            check(response.error_code, None)?;
-            // Older versions have no error code, and refuse with an empty list.
-            if response.results.is_empty() {
-                return Err(ErrorCode::ClusterAuthorizationFailed.into());
-            }
-            Ok(response.results.iter().map(LogDir::of).collect())
-        };
-        self.call(Route::Node(broker), request, read).await
+    ) -> BoxFuture<'_, ClusterResult<Vec<LogDir>>> {
+        Box::pin(async move {
+            let request = |_| DescribeLogDirsRequest::default().with_topics(topics.clone());
+            let read = |response: DescribeLogDirsResponse| {
+                check(response.error_code, None)?;
+                // Older versions have no error code, and refuse with an empty list.
+                if response.results.is_empty() {
+                    return Err(ErrorCode::ClusterAuthorizationFailed.into());
+                }
+                Ok(response.results.iter().map(LogDir::of).collect())
+            };
+            self.call(Route::Node(broker), request, read).await
+        })
     }
 
     /// Tells a broker in which of its directories each of these partitions belongs.

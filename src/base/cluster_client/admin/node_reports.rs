@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 
 use crate::{Cluster, ClusterError, ClusterResult, Route, check};
 use kavka_concepts::node_report::NodeReport;
@@ -13,18 +14,20 @@ use kavka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
 impl Cluster {
     /// Asks any broker, unless `self` comes from `only_at`, which sends all requests to one broker. There is
-    /// no report from Apache Kafka, from an older kavka, or for a user who may not describe the cluster.
-    pub async fn node_report(&self) -> ClusterResult<Option<NodeReport>> {
-        let request = |_| {
-            let mut request = DescribeClusterRequest::default();
-            request.unknown_tagged_fields = NodeReport::question();
-            request
-        };
-        let read = |response: DescribeClusterResponse| {
-            check(response.error_code, response.error_message.as_ref())?;
-            report_in(&response.unknown_tagged_fields)
-        };
-        self.call(Route::Any, request, read).await
+    /// no report from Apache Kafka, or for a user who may not describe the cluster.
+    pub fn node_report(&self) -> BoxFuture<'_, ClusterResult<Option<NodeReport>>> {
+        Box::pin(async move {
+            let request = |_| {
+                let mut request = DescribeClusterRequest::default();
+                request.unknown_tagged_fields = NodeReport::question();
+                request
+            };
+            let read = |response: DescribeClusterResponse| {
+                check(response.error_code, response.error_message.as_ref())?;
+                report_in(&response.unknown_tagged_fields)
+            };
+            self.call(Route::Any, request, read).await
+        })
     }
 
     /// The topics that brokers are set to take for the schema registry's, besides `_schemas`. Any broker

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use uuid::Uuid;
 
 use super::node_reports::report_in;
@@ -58,28 +59,30 @@ impl Cluster {
         self.ask_for_quorum(NodeReport::question()).await
     }
 
-    async fn ask_for_quorum(
+    fn ask_for_quorum(
         &self,
         tagged_fields: BTreeMap<i32, Bytes>,
-    ) -> ClusterResult<(Quorum, Option<NodeReport>)> {
-        let topic = TopicData::default()
-            .with_topic_name(topic_name(CLUSTER_METADATA_TOPIC))
-            .with_partitions(vec![Default::default()]);
-        let mut request = DescribeQuorumRequest::default().with_topics(vec![topic]);
-        request.unknown_tagged_fields = tagged_fields;
-        let read = |response: DescribeQuorumResponse| {
-            check(response.error_code, response.error_message.as_ref())?;
-            let mut partitions = response.topics.into_iter().flat_map(|topic| topic.partitions);
-            let missing = || ClusterError::Invalid("The response lacks the metadata log.".to_owned());
-            let partition = partitions.next().ok_or_else(missing)?;
-            check_at_leader(partition.error_code, partition.error_message.as_ref())?;
-            let nodes = response.nodes;
-            Ok((
-                Quorum { partition, nodes },
-                report_in(&response.unknown_tagged_fields)?,
-            ))
-        };
-        self.call(Route::Any, |_| request.clone(), read).await
+    ) -> BoxFuture<'_, ClusterResult<(Quorum, Option<NodeReport>)>> {
+        Box::pin(async move {
+            let topic = TopicData::default()
+                .with_topic_name(topic_name(CLUSTER_METADATA_TOPIC))
+                .with_partitions(vec![Default::default()]);
+            let mut request = DescribeQuorumRequest::default().with_topics(vec![topic]);
+            request.unknown_tagged_fields = tagged_fields;
+            let read = |response: DescribeQuorumResponse| {
+                check(response.error_code, response.error_message.as_ref())?;
+                let mut partitions = response.topics.into_iter().flat_map(|topic| topic.partitions);
+                let missing = || ClusterError::Invalid("The response lacks the metadata log.".to_owned());
+                let partition = partitions.next().ok_or_else(missing)?;
+                check_at_leader(partition.error_code, partition.error_message.as_ref())?;
+                let nodes = response.nodes;
+                Ok((
+                    Quorum { partition, nodes },
+                    report_in(&response.unknown_tagged_fields)?,
+                ))
+            };
+            self.call(Route::Any, |_| request.clone(), read).await
+        })
     }
 
     /// Like [`Self::describe_quorum`], but waits for a high watermark. A new leader has none at first.

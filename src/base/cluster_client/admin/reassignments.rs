@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures_util::future::BoxFuture;
+
 use crate::{
     ByPartition, Cluster, ClusterError, ClusterResult, Route, broker_ids, by_topic, check, completed,
 };
@@ -41,31 +43,33 @@ pub enum ElectionType {
 }
 
 impl Cluster {
-    pub async fn list_reassignments(&self) -> ClusterResult<BTreeMap<TopicPartition, Reassignment>> {
-        let request = |_| {
-            ListPartitionReassignmentsRequest::default()
-                .with_timeout_ms(self.timeout_ms())
-                .with_topics(None)
-        };
-        let read = |response: ListPartitionReassignmentsResponse| {
-            check(response.error_code, response.error_message.as_ref())?;
-            let mut reassignments = BTreeMap::new();
-            for topic in &response.topics {
-                for ongoing in &topic.partitions {
-                    let reassignment = Reassignment {
-                        replicas: broker_ids(&ongoing.replicas),
-                        adding: broker_ids(&ongoing.adding_replicas),
-                        removing: broker_ids(&ongoing.removing_replicas),
-                    };
-                    reassignments.insert(
-                        TopicPartition::new(topic.name.as_str(), ongoing.partition_index),
-                        reassignment,
-                    );
+    pub fn list_reassignments(&self) -> BoxFuture<'_, ClusterResult<BTreeMap<TopicPartition, Reassignment>>> {
+        Box::pin(async move {
+            let request = |_| {
+                ListPartitionReassignmentsRequest::default()
+                    .with_timeout_ms(self.timeout_ms())
+                    .with_topics(None)
+            };
+            let read = |response: ListPartitionReassignmentsResponse| {
+                check(response.error_code, response.error_message.as_ref())?;
+                let mut reassignments = BTreeMap::new();
+                for topic in &response.topics {
+                    for ongoing in &topic.partitions {
+                        let reassignment = Reassignment {
+                            replicas: broker_ids(&ongoing.replicas),
+                            adding: broker_ids(&ongoing.adding_replicas),
+                            removing: broker_ids(&ongoing.removing_replicas),
+                        };
+                        reassignments.insert(
+                            TopicPartition::new(topic.name.as_str(), ongoing.partition_index),
+                            reassignment,
+                        );
+                    }
                 }
-            }
-            Ok(reassignments)
-        };
-        self.call(Route::Any, request, read).await
+                Ok(reassignments)
+            };
+            self.call(Route::Any, request, read).await
+        })
     }
 
     /// A target of `None` cancels the partition's reassignment.
@@ -76,63 +80,66 @@ impl Cluster {
         self.reassign_if(targets, true, &MoveConditions::default()).await
     }
 
-    pub async fn reassign_if(
-        &self,
-        targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
+    pub fn reassign_if<'a>(
+        &'a self,
+        targets: &'a BTreeMap<TopicPartition, Option<Vec<i32>>>,
         allows_replication_factor_change: bool,
-        conditions: &MoveConditions,
-    ) -> ClusterResult<ByPartition<()>> {
-        // Version 0 cannot forbid a change of the replication factor. If the caller forbids it, nothing may
-        // move then. Only `request` learns the version, so it sends an empty request and sets this flag,
-        // which makes `read` fail.
-        let is_broker_too_old = AtomicBool::new(false);
-        let request = |version| {
-            let is_too_old = version == 0 && !allows_replication_factor_change;
-            is_broker_too_old.store(is_too_old, Ordering::Relaxed);
-            if is_too_old {
-                return AlterPartitionReassignmentsRequest::default();
-            }
-            let entries = targets.iter().map(|(partition, target)| {
-                let replicas = target
-                    .as_ref()
-                    .map(|ids| ids.iter().copied().map(BrokerId).collect());
-                let mut entry = ReassignablePartition::default().with_partition_index(partition.partition);
-                if let Some(expected) = conditions.replicas.get(partition) {
-                    entry.unknown_tagged_fields = move_condition::replicas_are(expected);
+        conditions: &'a MoveConditions,
+    ) -> BoxFuture<'a, ClusterResult<ByPartition<()>>> {
+        Box::pin(async move {
+            // Version 0 cannot forbid a change of the replication factor. If the caller forbids it, nothing may
+            // move then. Only `request` learns the version, so it sends an empty request and sets this flag,
+            // which makes `read` fail.
+            let is_broker_too_old = AtomicBool::new(false);
+            let request = |version| {
+                let is_too_old = version == 0 && !allows_replication_factor_change;
+                is_broker_too_old.store(is_too_old, Ordering::Relaxed);
+                if is_too_old {
+                    return AlterPartitionReassignmentsRequest::default();
                 }
-                (partition, entry.with_replicas(replicas))
-            });
-            let topics = by_topic(entries).map(|(name, entries)| {
-                ReassignableTopic::default()
-                    .with_name(name)
-                    .with_partitions(entries)
-            });
-            let condition = conditions.revision.map(move_condition::revision_is);
-            AlterPartitionReassignmentsRequest::default()
-                .with_unknown_tagged_fields(condition.unwrap_or_default())
-                .with_timeout_ms(self.timeout_ms())
-                .with_allow_replication_factor_change(allows_replication_factor_change)
-                .with_topics(topics.collect())
-        };
-        let read = |response: AlterPartitionReassignmentsResponse| {
-            if is_broker_too_old.load(Ordering::Relaxed) {
-                let message = "The broker does not support the AllowReplicationFactorChange option for the \
+                let entries = targets.iter().map(|(partition, target)| {
+                    let replicas = target
+                        .as_ref()
+                        .map(|ids| ids.iter().copied().map(BrokerId).collect());
+                    let mut entry =
+                        ReassignablePartition::default().with_partition_index(partition.partition);
+                    if let Some(expected) = conditions.replicas.get(partition) {
+                        entry.unknown_tagged_fields = move_condition::replicas_are(expected);
+                    }
+                    (partition, entry.with_replicas(replicas))
+                });
+                let topics = by_topic(entries).map(|(name, entries)| {
+                    ReassignableTopic::default()
+                        .with_name(name)
+                        .with_partitions(entries)
+                });
+                let condition = conditions.revision.map(move_condition::revision_is);
+                AlterPartitionReassignmentsRequest::default()
+                    .with_unknown_tagged_fields(condition.unwrap_or_default())
+                    .with_timeout_ms(self.timeout_ms())
+                    .with_allow_replication_factor_change(allows_replication_factor_change)
+                    .with_topics(topics.collect())
+            };
+            let read = |response: AlterPartitionReassignmentsResponse| {
+                if is_broker_too_old.load(Ordering::Relaxed) {
+                    let message = "The broker does not support the AllowReplicationFactorChange option for the \
                     AlterPartitionReassignments API. Consider re-sending the request without the option or \
                     updating the server version";
-                return Err(ClusterError::api(ErrorCode::UnsupportedVersion, message));
-            }
-            check(response.error_code, response.error_message.as_ref())?;
-            let mut results = ByPartition::new();
-            for topic in &response.responses {
-                for answer in &topic.partitions {
-                    let partition = TopicPartition::new(topic.name.as_str(), answer.partition_index);
-                    results.insert(partition, check(answer.error_code, answer.error_message.as_ref()));
+                    return Err(ClusterError::api(ErrorCode::UnsupportedVersion, message));
                 }
-            }
-            // A partition that the response does not mention gets an error.
-            Ok(completed(results, targets.keys().cloned()))
-        };
-        self.call(Route::Any, request, read).await
+                check(response.error_code, response.error_message.as_ref())?;
+                let mut results = ByPartition::new();
+                for topic in &response.responses {
+                    for answer in &topic.partitions {
+                        let partition = TopicPartition::new(topic.name.as_str(), answer.partition_index);
+                        results.insert(partition, check(answer.error_code, answer.error_message.as_ref()));
+                    }
+                }
+                // A partition that the response does not mention gets an error.
+                Ok(completed(results, targets.keys().cloned()))
+            };
+            self.call(Route::Any, request, read).await
+        })
     }
 
     /// Without `partitions`, it elects wherever that is needed, and the result lists only those partitions.

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures_util::future::BoxFuture;
+
 use crate::cluster::CONTROLLER_ENDPOINT_TYPE;
 use crate::{Cluster, ClusterResult, Node, Route, check};
 use kavka_protocol::messages::{
@@ -37,36 +39,38 @@ impl Cluster {
         self.ask_registrations(true).await
     }
 
-    async fn ask_registrations(&self, wants_fenced: bool) -> ClusterResult<Registrations> {
-        // The version is known only when `call` builds the request, so `request` notes here for `read`
-        // whether it could ask for fenced brokers. Nothing races: the atomic only lets both closures share
-        // the flag.
-        let includes_fenced = AtomicBool::new(false);
-        let request = |version| {
-            let includes = wants_fenced && version >= FIRST_VERSION_WITH_FENCED_BROKERS;
-            includes_fenced.store(includes, Ordering::Relaxed);
-            let request = DescribeClusterRequest::default().with_include_fenced_brokers(includes);
-            match self.settings().uses_controllers {
-                true => request.with_endpoint_type(CONTROLLER_ENDPOINT_TYPE),
-                false => request,
-            }
-        };
-        let read = |response: DescribeClusterResponse| {
-            check(response.error_code, response.error_message.as_ref())?;
-            let nodes = response.brokers.iter().map(|broker| {
-                Ok(Registration {
-                    node: Node::new(broker.broker_id, &broker.host, broker.port, broker.rack.as_ref())?,
-                    is_fenced: broker.is_fenced,
+    fn ask_registrations(&self, wants_fenced: bool) -> BoxFuture<'_, ClusterResult<Registrations>> {
+        Box::pin(async move {
+            // The version is known only when `call` builds the request, so `request` notes here for `read`
+            // whether it could ask for fenced brokers. Nothing races: the atomic only lets both closures share
+            // the flag.
+            let includes_fenced = AtomicBool::new(false);
+            let request = |version| {
+                let includes = wants_fenced && version >= FIRST_VERSION_WITH_FENCED_BROKERS;
+                includes_fenced.store(includes, Ordering::Relaxed);
+                let request = DescribeClusterRequest::default().with_include_fenced_brokers(includes);
+                match self.settings().uses_controllers {
+                    true => request.with_endpoint_type(CONTROLLER_ENDPOINT_TYPE),
+                    false => request,
+                }
+            };
+            let read = |response: DescribeClusterResponse| {
+                check(response.error_code, response.error_message.as_ref())?;
+                let nodes = response.brokers.iter().map(|broker| {
+                    Ok(Registration {
+                        node: Node::new(broker.broker_id, &broker.host, broker.port, broker.rack.as_ref())?,
+                        is_fenced: broker.is_fenced,
+                    })
+                });
+                Ok(Registrations {
+                    cluster_id: response.cluster_id.to_string(),
+                    controller_id: Some(response.controller_id.0).filter(|id| *id >= 0),
+                    nodes: nodes.collect::<ClusterResult<_>>()?,
+                    includes_fenced: includes_fenced.load(Ordering::Relaxed),
                 })
-            });
-            Ok(Registrations {
-                cluster_id: response.cluster_id.to_string(),
-                controller_id: Some(response.controller_id.0).filter(|id| *id >= 0),
-                nodes: nodes.collect::<ClusterResult<_>>()?,
-                includes_fenced: includes_fenced.load(Ordering::Relaxed),
-            })
-        };
-        self.call(Route::Any, request, read).await
+            };
+            self.call(Route::Any, request, read).await
+        })
     }
 
     pub async fn unregister_broker(&self, id: i32) -> ClusterResult<()> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 
 use super::groups::{GroupOffsets, with_left_out};
 use crate::{
@@ -36,27 +37,33 @@ pub struct ShareOffset {
 }
 
 impl Cluster {
-    pub async fn share_offsets(&self, groups: &[String]) -> ByGroup<GroupOffsets<ShareOffset>> {
-        let wanted = |group| {
-            DescribeShareGroupOffsetsRequestGroup::default()
-                .with_group_id(group)
-                .with_topics(None)
-        };
-        let request = |_, groups: Vec<GroupId>| {
-            DescribeShareGroupOffsetsRequest::default().with_groups(groups.into_iter().map(wanted).collect())
-        };
-        let read = |response: DescribeShareGroupOffsetsResponse, _: &Node| {
-            let groups = response.groups.iter();
-            groups
-                .map(|group| (group.group_id.to_string(), offsets_of(group)))
-                .collect()
-        };
-        self.call_coordinators(ANY_VERSION, groups, request, read).await
+    pub fn share_offsets<'a>(
+        &'a self,
+        groups: &'a [String],
+    ) -> BoxFuture<'a, ByGroup<GroupOffsets<ShareOffset>>> {
+        Box::pin(async move {
+            let wanted = |group| {
+                DescribeShareGroupOffsetsRequestGroup::default()
+                    .with_group_id(group)
+                    .with_topics(None)
+            };
+            let request = |_, groups: Vec<GroupId>| {
+                DescribeShareGroupOffsetsRequest::default()
+                    .with_groups(groups.into_iter().map(wanted).collect())
+            };
+            let read = |response: DescribeShareGroupOffsetsResponse, _: &Node| {
+                let groups = response.groups.iter();
+                groups
+                    .map(|group| (group.group_id.to_string(), offsets_of(group)))
+                    .collect()
+            };
+            self.call_coordinators(ANY_VERSION, groups, request, read).await
+        })
     }
 
     /// The records in flight at one broker. `self` must come from `only_at`, which sends all requests to that
-    /// broker. The question and the JSON answer travel in a tagged field of kavka's own, so Apache Kafka and
-    /// an older kavka give `None`.
+    /// broker. The question and the JSON answer travel in a tagged field of kavka's own, so Apache Kafka
+    /// gives `None`.
     pub async fn in_flight(&self, group: &str) -> ClusterResult<Option<InFlight>> {
         let request = |_| {
             // Without topics, the broker looks up no offsets, so it need not be the coordinator.
@@ -85,48 +92,51 @@ impl Cluster {
     }
 
     /// The coordinator refuses this while the group has members. It creates a group that does not exist.
-    pub async fn alter_share_offsets(
-        &self,
-        group: &str,
-        offsets: &[(TopicPartition, i64)],
-    ) -> ClusterResult<ByPartition<()>> {
-        let request = |_| {
-            let entries = offsets.iter().map(|(partition, offset)| {
-                let entry = AlterShareGroupOffsetsRequestPartition::default().with_start_offset(*offset);
-                (partition, entry.with_partition_index(partition.partition))
-            });
-            let topics = by_topic(entries).map(|(name, entries)| {
-                AlterShareGroupOffsetsRequestTopic::default()
-                    .with_topic_name(name)
-                    .with_partitions(entries)
-            });
-            AlterShareGroupOffsetsRequest::default()
-                .with_group_id(GroupId(text(group)))
-                .with_topics(topics.collect())
-        };
-        let read = |response: AlterShareGroupOffsetsResponse| {
-            let mut results = ByPartition::new();
-            if let Err(error) = check(response.error_code, response.error_message.as_ref()) {
-                // Failing the attempt makes the call look for the coordinator again.
-                if error.is_misrouted() {
-                    return Err(error);
+    pub fn alter_share_offsets<'a>(
+        &'a self,
+        group: &'a str,
+        offsets: &'a [(TopicPartition, i64)],
+    ) -> BoxFuture<'a, ClusterResult<ByPartition<()>>> {
+        Box::pin(async move {
+            let request = |_| {
+                let entries = offsets.iter().map(|(partition, offset)| {
+                    let entry = AlterShareGroupOffsetsRequestPartition::default().with_start_offset(*offset);
+                    (partition, entry.with_partition_index(partition.partition))
+                });
+                let topics = by_topic(entries).map(|(name, entries)| {
+                    AlterShareGroupOffsetsRequestTopic::default()
+                        .with_topic_name(name)
+                        .with_partitions(entries)
+                });
+                AlterShareGroupOffsetsRequest::default()
+                    .with_group_id(GroupId(text(group)))
+                    .with_topics(topics.collect())
+            };
+            let read = |response: AlterShareGroupOffsetsResponse| {
+                let mut results = ByPartition::new();
+                if let Err(error) = check(response.error_code, response.error_message.as_ref()) {
+                    // Failing the attempt makes the call look for the coordinator again.
+                    if error.is_misrouted() {
+                        return Err(error);
+                    }
+                    // Any other error of the whole request becomes the result of each partition.
+                    for (partition, _) in offsets {
+                        results.insert(partition.clone(), Err(error.clone()));
+                    }
                 }
-                // Any other error of the whole request becomes the result of each partition.
-                for (partition, _) in offsets {
-                    results.insert(partition.clone(), Err(error.clone()));
+                for topic in &response.responses {
+                    for answer in &topic.partitions {
+                        let partition =
+                            TopicPartition::new(topic.topic_name.as_str(), answer.partition_index);
+                        let result = check(answer.error_code, answer.error_message.as_ref());
+                        results.entry(partition).or_insert(result);
+                    }
                 }
-            }
-            for topic in &response.responses {
-                for answer in &topic.partitions {
-                    let partition = TopicPartition::new(topic.topic_name.as_str(), answer.partition_index);
-                    let result = check(answer.error_code, answer.error_message.as_ref());
-                    results.entry(partition).or_insert(result);
-                }
-            }
-            // A partition that the response does not mention gets an error.
-            Ok(with_left_out(results, offsets))
-        };
-        self.call_coordinator(ANY_VERSION, group, request, read).await
+                // A partition that the response does not mention gets an error.
+                Ok(with_left_out(results, offsets))
+            };
+            self.call_coordinator(ANY_VERSION, group, request, read).await
+        })
     }
 
     /// Returns a result for each topic.

@@ -1,5 +1,7 @@
 //! Describes streams groups.
 
+use futures_util::future::BoxFuture;
+
 use super::group_members::{GroupDescription, GroupMember};
 use crate::{ByGroup, Cluster, Node, check};
 use kavka_concepts::TopicPartition;
@@ -88,29 +90,31 @@ impl Cluster {
     }
 
     /// Brokers before Kafka 4.4 have no descriptions of topologies, and answer as if none was asked for.
-    pub async fn describe_streams_groups_with(
-        &self,
-        groups: &[String],
+    pub fn describe_streams_groups_with<'a>(
+        &'a self,
+        groups: &'a [String],
         with_topology_description: bool,
-    ) -> ByGroup<StreamsGroup> {
-        let request = |version, groups| {
-            let can_describe_topology = version >= FIRST_VERSION_WITH_TOPOLOGY_DESCRIPTION;
-            StreamsGroupDescribeRequest::default()
-                .with_group_ids(groups)
-                .with_include_topology_description(with_topology_description && can_describe_topology)
-        };
-        let read = |response: StreamsGroupDescribeResponse, node: &Node| {
-            let groups = response.groups.into_iter().map(|described| {
-                let name = described.group_id.to_string();
-                let checked = check(described.error_code, described.error_message.as_ref());
-                let group = StreamsGroup {
-                    coordinator: node.clone(),
-                    described,
-                };
-                (name, checked.map(|()| group))
-            });
-            groups.collect()
-        };
-        self.call_coordinators(ANY_VERSION, groups, request, read).await
+    ) -> BoxFuture<'a, ByGroup<StreamsGroup>> {
+        Box::pin(async move {
+            let request = |version, groups| {
+                let can_describe_topology = version >= FIRST_VERSION_WITH_TOPOLOGY_DESCRIPTION;
+                StreamsGroupDescribeRequest::default()
+                    .with_group_ids(groups)
+                    .with_include_topology_description(with_topology_description && can_describe_topology)
+            };
+            let read = |response: StreamsGroupDescribeResponse, node: &Node| {
+                let groups = response.groups.into_iter().map(|described| {
+                    let name = described.group_id.to_string();
+                    let checked = check(described.error_code, described.error_message.as_ref());
+                    let group = StreamsGroup {
+                        coordinator: node.clone(),
+                        described,
+                    };
+                    (name, checked.map(|()| group))
+                });
+                groups.collect()
+            };
+            self.call_coordinators(ANY_VERSION, groups, request, read).await
+        })
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::BoxFuture;
 use uuid::Uuid;
 
 use crate::{
@@ -98,74 +99,79 @@ impl Cluster {
         self.call(Route::Any, request, read).await
     }
 
-    pub async fn create_topic(&self, topic: &NewTopic) -> ClusterResult<()> {
-        if topic.name.is_empty() {
-            let message = "The given topic name '' cannot be represented in a request.";
-            return Err(ClusterError::api(ErrorCode::InvalidTopicException, message));
-        }
-        let assignments = (0..).zip(&topic.assignment).map(|(index, replicas)| {
-            CreatableReplicaAssignment::default()
-                .with_partition_index(index)
-                .with_broker_ids(brokers(replicas))
-        });
-        let configs = topic.configs.iter().map(|(name, value)| {
-            CreatableTopicConfig::default()
-                .with_name(text(name))
-                .with_value(Some(text(value)))
-        });
-        let creatable = CreatableTopic::default()
-            .with_name(topic_name(&topic.name))
-            .with_num_partitions(topic.partitions.unwrap_or(DEFAULT_PARTITION_COUNT))
-            .with_replication_factor(topic.replication_factor.unwrap_or(DEFAULT_REPLICATION_FACTOR))
-            .with_assignments(assignments.collect())
-            .with_configs(configs.collect());
-        let request = |_| {
-            CreateTopicsRequest::default()
-                .with_topics(vec![creatable.clone()])
-                .with_timeout_ms(self.timeout_ms())
-        };
-        let read = |response: CreateTopicsResponse| {
-            let missing = || ClusterError::left_out(&topic.name);
-            let result = response.topics.first().ok_or_else(missing)?;
-            check(result.error_code, result.error_message.as_ref())
-        };
-        self.call(Route::Any, request, read).await
+    pub fn create_topic<'a>(&'a self, topic: &'a NewTopic) -> BoxFuture<'a, ClusterResult<()>> {
+        Box::pin(async move {
+            if topic.name.is_empty() {
+                let message = "The given topic name '' cannot be represented in a request.";
+                return Err(ClusterError::api(ErrorCode::InvalidTopicException, message));
+            }
+            let assignments = (0..).zip(&topic.assignment).map(|(index, replicas)| {
+                CreatableReplicaAssignment::default()
+                    .with_partition_index(index)
+                    .with_broker_ids(brokers(replicas))
+            });
+            let configs = topic.configs.iter().map(|(name, value)| {
+                CreatableTopicConfig::default()
+                    .with_name(text(name))
+                    .with_value(Some(text(value)))
+            });
+            let creatable = CreatableTopic::default()
+                .with_name(topic_name(&topic.name))
+                .with_num_partitions(topic.partitions.unwrap_or(DEFAULT_PARTITION_COUNT))
+                .with_replication_factor(topic.replication_factor.unwrap_or(DEFAULT_REPLICATION_FACTOR))
+                .with_assignments(assignments.collect())
+                .with_configs(configs.collect());
+            let request = |_| {
+                CreateTopicsRequest::default()
+                    .with_topics(vec![creatable.clone()])
+                    .with_timeout_ms(self.timeout_ms())
+            };
+            let read = |response: CreateTopicsResponse| {
+                let missing = || ClusterError::left_out(&topic.name);
+                let result = response.topics.first().ok_or_else(missing)?;
+                check(result.error_code, result.error_message.as_ref())
+            };
+            self.call(Route::Any, request, read).await
+        })
     }
 
-    pub async fn create_partitions(
-        &self,
-        topics: &BTreeMap<&str, NewPartitions>,
-    ) -> ClusterResult<ByTopic<()>> {
-        let encode = |(name, new): (&&str, &NewPartitions)| {
-            let assign = |ids: &Vec<i32>| CreatePartitionsAssignment::default().with_broker_ids(brokers(ids));
-            CreatePartitionsTopic::default()
-                .with_name(topic_name(name))
-                .with_count(new.count)
-                .with_assignments(
-                    new.assignment
-                        .as_ref()
-                        .map(|added| added.iter().map(assign).collect()),
-                )
-        };
-        let request = |_| {
-            CreatePartitionsRequest::default()
-                .with_topics(topics.iter().map(encode).collect())
-                .with_timeout_ms(self.timeout_ms())
-        };
-        let read = |response: CreatePartitionsResponse| {
-            let results = response.results.iter();
-            by_name(
-                topics.keys(),
-                results.map(|result| {
-                    (
-                        result.name.as_str(),
-                        result.error_code,
-                        result.error_message.as_ref(),
+    pub fn create_partitions<'a>(
+        &'a self,
+        topics: &'a BTreeMap<&'a str, NewPartitions>,
+    ) -> BoxFuture<'a, ClusterResult<ByTopic<()>>> {
+        Box::pin(async move {
+            let encode = |(name, new): (&&str, &NewPartitions)| {
+                let assign =
+                    |ids: &Vec<i32>| CreatePartitionsAssignment::default().with_broker_ids(brokers(ids));
+                CreatePartitionsTopic::default()
+                    .with_name(topic_name(name))
+                    .with_count(new.count)
+                    .with_assignments(
+                        new.assignment
+                            .as_ref()
+                            .map(|added| added.iter().map(assign).collect()),
                     )
-                }),
-            )
-        };
-        self.call(Route::Any, request, read).await
+            };
+            let request = |_| {
+                CreatePartitionsRequest::default()
+                    .with_topics(topics.iter().map(encode).collect())
+                    .with_timeout_ms(self.timeout_ms())
+            };
+            let read = |response: CreatePartitionsResponse| {
+                let results = response.results.iter();
+                by_name(
+                    topics.keys(),
+                    results.map(|result| {
+                        (
+                            result.name.as_str(),
+                            result.error_code,
+                            result.error_message.as_ref(),
+                        )
+                    }),
+                )
+            };
+            self.call(Route::Any, request, read).await
+        })
     }
 
     pub async fn delete_topics(&self, names: &[&str]) -> ClusterResult<ByTopic<()>> {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::{BoxFuture, join_all, try_join_all};
 
 use crate::{
     ByPartition, Cluster, ClusterError, ClusterResult, CoordinatorKind, Metadata, Route, by_topic, check,
@@ -129,35 +129,37 @@ pub struct AbortMarker {
 
 impl Cluster {
     /// The transactions by the id of their coordinator, each list in the order of that broker's response.
-    pub async fn list_transactions(
-        &self,
-        filter: &TransactionFilter,
-    ) -> ClusterResult<BTreeMap<i32, Vec<ListedTransaction>>> {
-        // Only `request` learns the version that a broker speaks, so it notes here if one cannot filter.
-        let is_too_old = AtomicBool::new(false);
-        let request = |version| {
-            let lacks_pattern = filter.pattern.is_some() && version < FIRST_VERSION_WITH_PATTERN;
-            if lacks_pattern {
-                is_too_old.store(true, Ordering::Relaxed);
+    pub fn list_transactions<'a>(
+        &'a self,
+        filter: &'a TransactionFilter,
+    ) -> BoxFuture<'a, ClusterResult<BTreeMap<i32, Vec<ListedTransaction>>>> {
+        Box::pin(async move {
+            // Only `request` learns the version that a broker speaks, so it notes here if one cannot filter.
+            let is_too_old = AtomicBool::new(false);
+            let request = |version| {
+                let lacks_pattern = filter.pattern.is_some() && version < FIRST_VERSION_WITH_PATTERN;
+                if lacks_pattern {
+                    is_too_old.store(true, Ordering::Relaxed);
+                }
+                ListTransactionsRequest::default()
+                    .with_producer_id_filters(filter.producer_ids.iter().copied().map(ProducerId).collect())
+                    .with_duration_filter(filter.longer_than_ms.unwrap_or(NO_DURATION_FILTER))
+                    .with_transactional_id_pattern(filter.pattern.as_deref().map(text))
+            };
+            let brokers = self.nodes().await?;
+            let ids = brokers.iter().map(|broker| broker.id);
+            let lists = try_join_all(
+                ids.clone()
+                    .map(|id| self.call(Route::Node(id), request, listed_in)),
+            )
+            .await;
+            // This is checked before the errors in `lists`, because its message names the cause.
+            if is_too_old.load(Ordering::Relaxed) {
+                let message = "Brokers filter by a pattern only from Apache Kafka 4.1 on.";
+                return Err(ClusterError::api(ErrorCode::UnsupportedVersion, message));
             }
-            ListTransactionsRequest::default()
-                .with_producer_id_filters(filter.producer_ids.iter().copied().map(ProducerId).collect())
-                .with_duration_filter(filter.longer_than_ms.unwrap_or(NO_DURATION_FILTER))
-                .with_transactional_id_pattern(filter.pattern.as_deref().map(text))
-        };
-        let brokers = self.nodes().await?;
-        let ids = brokers.iter().map(|broker| broker.id);
-        let lists = try_join_all(
-            ids.clone()
-                .map(|id| self.call(Route::Node(id), request, listed_in)),
-        )
-        .await;
-        // This is checked before the errors in `lists`, because its message names the cause.
-        if is_too_old.load(Ordering::Relaxed) {
-            let message = "Brokers filter by a pattern only from Apache Kafka 4.1 on.";
-            return Err(ClusterError::api(ErrorCode::UnsupportedVersion, message));
-        }
-        Ok(ids.zip(lists?).collect())
+            Ok(ids.zip(lists?).collect())
+        })
     }
 
     /// Fails if `list_transactions` may leave out an id, which brokers do without an error. The code is
@@ -221,21 +223,23 @@ impl Cluster {
     }
 
     /// Describes ids at one broker, to which `self` must be bound by `only_at`.
-    pub async fn describe_own_transactions(
-        &self,
-        ids: &[&str],
-    ) -> ClusterResult<Vec<ClusterResult<DescribedTransaction>>> {
-        if ids.is_empty() {
-            return Ok(Vec::new());
-        }
-        let request = |_| describe_request(ids);
-        let read = |response: DescribeTransactionsResponse| {
-            let described = response.transaction_states.iter();
-            let checked = described
-                .map(|found| check(found.error_code, None).map(|()| DescribedTransaction::of(found)));
-            Ok(checked.collect())
-        };
-        self.call(Route::Any, request, read).await
+    pub fn describe_own_transactions<'a>(
+        &'a self,
+        ids: &'a [&'a str],
+    ) -> BoxFuture<'a, ClusterResult<Vec<ClusterResult<DescribedTransaction>>>> {
+        Box::pin(async move {
+            if ids.is_empty() {
+                return Ok(Vec::new());
+            }
+            let request = |_| describe_request(ids);
+            let read = |response: DescribeTransactionsResponse| {
+                let described = response.transaction_states.iter();
+                let checked = described
+                    .map(|found| check(found.error_code, None).map(|()| DescribedTransaction::of(found)));
+                Ok(checked.collect())
+            };
+            self.call(Route::Any, request, read).await
+        })
     }
 
     /// What one coordinator knows of these producers. `self` must be bound to it by `only_at`.
@@ -255,47 +259,49 @@ impl Cluster {
     }
 
     /// Asks the replicas on `broker`, or else the leaders. Each of `partitions` has an entry in the result.
-    pub async fn describe_producers(
-        &self,
-        partitions: &[TopicPartition],
+    pub fn describe_producers<'a>(
+        &'a self,
+        partitions: &'a [TopicPartition],
         broker: Option<i32>,
-    ) -> ClusterResult<ByPartition<Vec<ProducerState>>> {
-        let build = |_, partitions: &[TopicPartition]| {
-            let indexes = partitions
-                .iter()
-                .map(|partition| (partition, partition.partition));
-            let topics = by_topic(indexes).map(|(name, indexes)| {
-                TopicRequest::default()
-                    .with_name(name)
-                    .with_partition_indexes(indexes)
-            });
-            DescribeProducersRequest::default().with_topics(topics.collect())
-        };
-        let read = |response: DescribeProducersResponse| {
-            let mut producers = ByPartition::new();
-            for topic in response.topics {
-                for answer in topic.partitions {
-                    let partition = TopicPartition::new(topic.name.as_str(), answer.partition_index);
-                    let checked = check(answer.error_code, answer.error_message.as_ref());
-                    producers.insert(partition, checked.map(|()| answer.active_producers));
+    ) -> BoxFuture<'a, ClusterResult<ByPartition<Vec<ProducerState>>>> {
+        Box::pin(async move {
+            let build = |_, partitions: &[TopicPartition]| {
+                let indexes = partitions
+                    .iter()
+                    .map(|partition| (partition, partition.partition));
+                let topics = by_topic(indexes).map(|(name, indexes)| {
+                    TopicRequest::default()
+                        .with_name(name)
+                        .with_partition_indexes(indexes)
+                });
+                DescribeProducersRequest::default().with_topics(topics.collect())
+            };
+            let read = |response: DescribeProducersResponse| {
+                let mut producers = ByPartition::new();
+                for topic in response.topics {
+                    for answer in topic.partitions {
+                        let partition = TopicPartition::new(topic.name.as_str(), answer.partition_index);
+                        let checked = check(answer.error_code, answer.error_message.as_ref());
+                        producers.insert(partition, checked.map(|()| answer.active_producers));
+                    }
                 }
+                producers
+            };
+            let Some(broker) = broker else {
+                return self.call_leaders(partitions.iter().cloned(), build, read).await;
+            };
+            let request = |version| build(version, partitions);
+            let mut producers = self
+                .call(Route::Node(broker), request, |response| Ok(read(response)))
+                .await?;
+            // A partition that the broker does not mention counts as unknown to it.
+            for partition in partitions {
+                producers
+                    .entry(partition.clone())
+                    .or_insert(Err(ErrorCode::UnknownTopicOrPartition.into()));
             }
-            producers
-        };
-        let Some(broker) = broker else {
-            return self.call_leaders(partitions.iter().cloned(), build, read).await;
-        };
-        let request = |version| build(version, partitions);
-        let mut producers = self
-            .call(Route::Node(broker), request, |response| Ok(read(response)))
-            .await?;
-        // A partition that the broker does not mention counts as unknown to it.
-        for partition in partitions {
-            producers
-                .entry(partition.clone())
-                .or_insert(Err(ErrorCode::UnknownTopicOrPartition.into()));
-        }
-        Ok(producers)
+            Ok(producers)
+        })
     }
 
     /// Whether the coordinator's `record` proves that the transaction was committed which is open in
@@ -353,38 +359,44 @@ impl Cluster {
         self.write_marker(partition, marker).await
     }
 
-    async fn write_marker(&self, partition: &TopicPartition, marker: WritableTxnMarker) -> ClusterResult<()> {
-        let build = |version, _: &[TopicPartition]| {
-            let topic = WritableTxnMarkerTopic::default()
-                .with_name(topic_name(&partition.topic))
-                .with_partition_indexes(vec![partition.partition]);
-            // A leader that lacks the field could not refuse a late commit, so it is sent no marker at all.
-            let is_understood =
-                marker.transaction_version == 0 || version >= FIRST_VERSION_WITH_TRANSACTION_VERSION;
-            let marker = is_understood.then(|| marker.clone().with_topics(vec![topic]));
-            WriteTxnMarkersRequest::default().with_markers(marker.into_iter().collect())
-        };
-        let read = |response: WriteTxnMarkersResponse| {
-            let topics = response.markers.iter().flat_map(|marker| &marker.topics);
-            let results = topics.flat_map(|topic| &topic.partitions);
-            results
-                .map(|answer| (partition.clone(), check(answer.error_code, None)))
-                .collect()
-        };
-        // These errors say that the marker was not written. After any other it may be in the log, and a
-        // second marker could end the producer's next transaction.
-        let may_repeat = |code| {
-            matches!(
-                code,
-                ErrorCode::NotLeaderOrFollower
-                    | ErrorCode::ReplicaNotAvailable
-                    | ErrorCode::BrokerNotAvailable
-                    | ErrorCode::UnknownTopicOrPartition
-            )
-        };
-        let results = self.call_leaders_repeating(may_repeat, [partition.clone()], build, read);
-        // The map holds only the result of this partition.
-        results.await?.into_values().collect()
+    fn write_marker<'a>(
+        &'a self,
+        partition: &'a TopicPartition,
+        marker: WritableTxnMarker,
+    ) -> BoxFuture<'a, ClusterResult<()>> {
+        Box::pin(async move {
+            let build = |version, _: &[TopicPartition]| {
+                let topic = WritableTxnMarkerTopic::default()
+                    .with_name(topic_name(&partition.topic))
+                    .with_partition_indexes(vec![partition.partition]);
+                // A leader that lacks the field could not refuse a late commit, so it is sent no marker at all.
+                let is_understood =
+                    marker.transaction_version == 0 || version >= FIRST_VERSION_WITH_TRANSACTION_VERSION;
+                let marker = is_understood.then(|| marker.clone().with_topics(vec![topic]));
+                WriteTxnMarkersRequest::default().with_markers(marker.into_iter().collect())
+            };
+            let read = |response: WriteTxnMarkersResponse| {
+                let topics = response.markers.iter().flat_map(|marker| &marker.topics);
+                let results = topics.flat_map(|topic| &topic.partitions);
+                results
+                    .map(|answer| (partition.clone(), check(answer.error_code, None)))
+                    .collect()
+            };
+            // These errors say that the marker was not written. After any other it may be in the log, and a
+            // second marker could end the producer's next transaction.
+            let may_repeat = |code| {
+                matches!(
+                    code,
+                    ErrorCode::NotLeaderOrFollower
+                        | ErrorCode::ReplicaNotAvailable
+                        | ErrorCode::BrokerNotAvailable
+                        | ErrorCode::UnknownTopicOrPartition
+                )
+            };
+            let results = self.call_leaders_repeating(may_repeat, [partition.clone()], build, read);
+            // The map holds only the result of this partition.
+            results.await?.into_values().collect()
+        })
     }
 
     /// Takes the transactional id over, which aborts its open transaction and fences its producer.

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use uuid::Uuid;
 
 use super::ConsumerRecord;
@@ -80,45 +81,47 @@ impl Cluster {
 
     /// One fetch as it is asked for. The broker waits for records, and must lead in `leader_epoch` unless
     /// that is `NO_PARTITION_LEADER_EPOCH`.
-    pub async fn await_slice(
-        &self,
-        wanted: &SliceRequest,
+    pub fn await_slice<'a>(
+        &'a self,
+        wanted: &'a SliceRequest,
         leader_epoch: i32,
         wait: Duration,
-    ) -> ClusterResult<Slice> {
-        let bytes_max = i32::try_from(wanted.bytes_max).unwrap_or(i32::MAX);
-        let partition = FetchPartition::default()
-            .with_partition(wanted.partition.partition)
-            .with_fetch_offset(wanted.offset)
-            .with_current_leader_epoch(leader_epoch)
-            .with_partition_max_bytes(bytes_max);
-        let topic = FetchTopic::default()
-            .with_topic_id(wanted.topic_id)
-            .with_partitions(vec![partition]);
-        let request = FetchRequest::default()
-            .with_max_bytes(bytes_max)
-            .with_min_bytes(1)
-            .with_max_wait_ms(i32::try_from(wait.as_millis()).unwrap_or(i32::MAX))
-            .with_isolation_level(wanted.isolation_level as i8)
-            .with_topics(vec![topic]);
-        let response = self
-            .send_once(i16::MAX, Route::Node(wanted.leader), |_| request)
-            .await?;
-        check(response.error_code, None)?;
-        let Some(answer) = response.responses.into_iter().flat_map(|it| it.partitions).next() else {
-            return Ok(Slice::default());
-        };
-        check(answer.error_code, None)?;
-        let mut aborted = Vec::new();
-        if wanted.isolation_level == IsolationLevel::ReadCommitted {
-            let transactions = answer.aborted_transactions.iter().flatten();
-            aborted.extend(transactions.map(|each| (each.first_offset, each.producer_id.0)));
-        }
-        Ok(Slice {
-            aborted,
-            last_stable_offset: answer.last_stable_offset,
-            marks_doubts: false,
-            bytes: answer.records.unwrap_or_default(),
+    ) -> BoxFuture<'a, ClusterResult<Slice>> {
+        Box::pin(async move {
+            let bytes_max = i32::try_from(wanted.bytes_max).unwrap_or(i32::MAX);
+            let partition = FetchPartition::default()
+                .with_partition(wanted.partition.partition)
+                .with_fetch_offset(wanted.offset)
+                .with_current_leader_epoch(leader_epoch)
+                .with_partition_max_bytes(bytes_max);
+            let topic = FetchTopic::default()
+                .with_topic_id(wanted.topic_id)
+                .with_partitions(vec![partition]);
+            let request = FetchRequest::default()
+                .with_max_bytes(bytes_max)
+                .with_min_bytes(1)
+                .with_max_wait_ms(i32::try_from(wait.as_millis()).unwrap_or(i32::MAX))
+                .with_isolation_level(wanted.isolation_level as i8)
+                .with_topics(vec![topic]);
+            let response = self
+                .send_once(i16::MAX, Route::Node(wanted.leader), |_| request)
+                .await?;
+            check(response.error_code, None)?;
+            let Some(answer) = response.responses.into_iter().flat_map(|it| it.partitions).next() else {
+                return Ok(Slice::default());
+            };
+            check(answer.error_code, None)?;
+            let mut aborted = Vec::new();
+            if wanted.isolation_level == IsolationLevel::ReadCommitted {
+                let transactions = answer.aborted_transactions.iter().flatten();
+                aborted.extend(transactions.map(|each| (each.first_offset, each.producer_id.0)));
+            }
+            Ok(Slice {
+                aborted,
+                last_stable_offset: answer.last_stable_offset,
+                marks_doubts: false,
+                bytes: answer.records.unwrap_or_default(),
+            })
         })
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -50,40 +51,46 @@ impl BrokerProducer {
     }
 
     /// Returns the offset of the batch's first record.
-    pub async fn produce(&self, target: &TopicIdPartition, batch: Bytes) -> Result<i64, ApiError> {
-        let (leader, address) = self.leader_of(target).ok_or(ErrorCode::LeaderNotAvailable)?;
-        let destination = self.destination(leader);
-        // The semaphore is never closed.
-        let _permit = destination.permits.acquire().await;
-        // The leader may have changed during that wait. Without this check, each call that has queued up for
-        // a broker that hangs would still try it, long after it was fenced.
-        if self
-            .leader_of(target)
-            .is_none_or(|(current, _)| current != leader)
-        {
-            return Err(ErrorCode::NotLeaderOrFollower.into());
-        }
-        let idle = destination.idle.lock().pop();
-        let mut peer = idle
-            .filter(|peer| *peer.address() == address)
-            .unwrap_or_else(|| self.connector.to_broker(leader).peer(address));
-        let timeout = Duration::from_millis(self.timeout_ms.unsigned_abs().into());
-        let response = peer
-            .send(timeout, |version| self.request(target, batch, version))
-            .await?;
-        destination.idle.lock().push(peer);
-        let mut answers = response
-            .responses
-            .into_iter()
-            .flat_map(|topic| topic.partition_responses);
-        let answer = answers.next().ok_or(ErrorCode::UnknownServerError)?;
-        match ErrorCode::from_code(answer.error_code) {
-            ErrorCode::None => Ok(answer.base_offset),
-            code => Err(ApiError {
-                code,
-                message: answer.error_message.map(|message| message.to_string()),
-            }),
-        }
+    pub fn produce<'a>(
+        &'a self,
+        target: &'a TopicIdPartition,
+        batch: Bytes,
+    ) -> BoxFuture<'a, Result<i64, ApiError>> {
+        Box::pin(async move {
+            let (leader, address) = self.leader_of(target).ok_or(ErrorCode::LeaderNotAvailable)?;
+            let destination = self.destination(leader);
+            // The semaphore is never closed.
+            let _permit = destination.permits.acquire().await;
+            // The leader may have changed during that wait. Without this check, each call that has queued up for
+            // a broker that hangs would still try it, long after it was fenced.
+            if self
+                .leader_of(target)
+                .is_none_or(|(current, _)| current != leader)
+            {
+                return Err(ErrorCode::NotLeaderOrFollower.into());
+            }
+            let idle = destination.idle.lock().pop();
+            let mut peer = idle
+                .filter(|peer| *peer.address() == address)
+                .unwrap_or_else(|| self.connector.to_broker(leader).peer(address));
+            let timeout = Duration::from_millis(self.timeout_ms.unsigned_abs().into());
+            let response = peer
+                .send(timeout, |version| self.request(target, batch, version))
+                .await?;
+            destination.idle.lock().push(peer);
+            let mut answers = response
+                .responses
+                .into_iter()
+                .flat_map(|topic| topic.partition_responses);
+            let answer = answers.next().ok_or(ErrorCode::UnknownServerError)?;
+            match ErrorCode::from_code(answer.error_code) {
+                ErrorCode::None => Ok(answer.base_offset),
+                code => Err(ApiError {
+                    code,
+                    message: answer.error_message.map(|message| message.to_string()),
+                }),
+            }
+        })
     }
 
     fn leader_of(&self, target: &TopicIdPartition) -> Option<(i32, Address)> {

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use uuid::Uuid;
@@ -43,24 +44,26 @@ pub struct ClusterLinks {
 impl ReplicaManager {
     /// Runs until `shutdown`. The periodic checks have to notice a stalled disk, so `checker` should be a
     /// runtime that does no file work.
-    pub async fn replicate(self: Arc<Self>, links: ClusterLinks, checker: Handle) {
-        let links = Arc::new(links);
-        self.reconcile_queues.use_threads();
-        let mut checks = JoinSet::new();
-        checks.spawn_on(self.clone().check_periodically(), &checker);
-        checks.spawn_on(self.clone().probe_periodically(), &checker);
-        checks.spawn_on(self.clone().inquire_after_successors(links.clone()), &checker);
-        tokio::select! {
-            () = self.shutdown_requested.notified() => {}
-            () = run_fetchers(&self, &links) => {}
-            () = self.send_proposals(&links) => {}
-            Some(Err(error)) = checks.join_next() => if let Ok(panic) = error.try_into_panic() {
-                std::panic::resume_unwind(panic);
-            },
-            // This reports to the controller for Apache Kafka brokers, which do not report their own logs.
-            () = self.report_foreign_logs(&links) => {}
-            () = self.run_tiering(&links) => {}
-        }
+    pub fn replicate(self: Arc<Self>, links: ClusterLinks, checker: Handle) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let links = Arc::new(links);
+            self.reconcile_queues.use_threads();
+            let mut checks = JoinSet::new();
+            checks.spawn_on(self.clone().check_periodically(), &checker);
+            checks.spawn_on(self.clone().probe_periodically(), &checker);
+            checks.spawn_on(self.clone().inquire_after_successors(links.clone()), &checker);
+            tokio::select! {
+                () = self.shutdown_requested.notified() => {}
+                () = run_fetchers(&self, &links) => {}
+                () = self.send_proposals(&links) => {}
+                Some(Err(error)) = checks.join_next() => if let Ok(panic) = error.try_into_panic() {
+                    std::panic::resume_unwind(panic);
+                },
+                // This reports to the controller for Apache Kafka brokers, which do not report their own logs.
+                () = self.report_foreign_logs(&links) => {}
+                () = self.run_tiering(&links) => {}
+            }
+        })
     }
 
     pub fn fetchers(&self) -> &FetcherPool {

@@ -87,7 +87,7 @@ async fn create(cluster: &Cluster, acls: &[AccessControlEntry], uncreated: &mut 
     }
     if uncreated.first_error.is_some() {
         cluster.settle().await;
-        let here = Box::pin(cluster.describe_acls(ALL_ACLS)).await.at_destination()?;
+        let here = cluster.describe_acls(ALL_ACLS).await.at_destination()?;
         uncreated
             .acls
             .extend(acls.iter().filter(|acl| !here.contains(*acl)).cloned());

@@ -3,6 +3,7 @@
 //! A commit has no leader epoch, because the destination has its own. It is no transaction, since only a
 //! plain commit is refused while the group has members.
 
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
@@ -108,27 +109,33 @@ impl Destination {
         Ok(())
     }
 
-    async fn commit_in_parts(&self, group: &Group, mut commits: &[Commit]) -> CopyResult<ByPartition<()>> {
-        let (mut results, mut count_max) = (ByPartition::new(), usize::MAX);
-        while !commits.is_empty() {
-            let mut bytes = 0;
-            let fitting = commits.iter().take(count_max).take_while(|(name, _, metadata)| {
-                bytes += RECORD_OVERHEAD + group.id.len() + name.topic.len() + metadata.len();
-                bytes <= COMMIT_BYTES_MAX
-            });
-            let (part, rest) = commits.split_at(fitting.count().max(1));
-            let answers = explain(group, self.send_commit(group, part).await)?;
-            let mut errors = answers.values().filter_map(|it| it.as_ref().err());
-            match errors.find(|it| may_be_too_large(it.code())).cloned() {
-                Some(error) if part.len() == 1 => return explain(group, Err(error)),
-                Some(_) => count_max = part.len() / 2,
-                None => {
-                    results.extend(answers);
-                    commits = rest;
+    fn commit_in_parts<'a>(
+        &'a self,
+        group: &'a Group,
+        mut commits: &'a [Commit],
+    ) -> BoxFuture<'a, CopyResult<ByPartition<()>>> {
+        Box::pin(async move {
+            let (mut results, mut count_max) = (ByPartition::new(), usize::MAX);
+            while !commits.is_empty() {
+                let mut bytes = 0;
+                let fitting = commits.iter().take(count_max).take_while(|(name, _, metadata)| {
+                    bytes += RECORD_OVERHEAD + group.id.len() + name.topic.len() + metadata.len();
+                    bytes <= COMMIT_BYTES_MAX
+                });
+                let (part, rest) = commits.split_at(fitting.count().max(1));
+                let answers = explain(group, self.send_commit(group, part).await)?;
+                let mut errors = answers.values().filter_map(|it| it.as_ref().err());
+                match errors.find(|it| may_be_too_large(it.code())).cloned() {
+                    Some(error) if part.len() == 1 => return explain(group, Err(error)),
+                    Some(_) => count_max = part.len() / 2,
+                    None => {
+                        results.extend(answers);
+                        commits = rest;
+                    }
                 }
             }
-        }
-        Ok(results)
+            Ok(results)
+        })
     }
 
     async fn send_commit(&self, group: &Group, commits: &[Commit]) -> ClusterResult<ByPartition<()>> {

@@ -100,7 +100,7 @@ pub async fn hidden_groups(cluster: &Cluster, selection: &Selection) -> ClusterR
                 resource_name: Some(GROUP_METADATA_TOPIC),
                 ..ALL_ACLS
             };
-            match Box::pin(cluster.describe_acls(filter)).await {
+            match cluster.describe_acls(filter).await {
                 Err(error) if error.code().is_retriable() => return Err(error),
                 Err(error) => error.code() == ErrorCode::SecurityDisabled,
                 Ok(_) => true,
@@ -175,7 +175,10 @@ async fn with_share_groups(
             offsets.and_then(|offsets| on_topics(offsets, topics, |it| Some((it.offset, it.metadata)))),
         );
     }
-    for (id, offsets) in Box::pin(cluster.share_offsets(&ids_of(groups, |it| it.is_share_group))).await {
+    for (id, offsets) in cluster
+        .share_offsets(&ids_of(groups, |it| it.is_share_group))
+        .await
+    {
         add(
             id,
             true,

@@ -3,7 +3,7 @@
 //! Such a topic may be deleted, hidden from the user, or shown again by now. Only a request by name tells
 //! these apart. It goes to several brokers, because one that lags answers as if a new topic were deleted.
 
-use futures_util::future::try_join_all;
+use futures_util::future::{BoxFuture, try_join_all};
 
 use super::{is_deleted, may_be, witnesses};
 use kavka_client::Address;
@@ -22,7 +22,7 @@ impl Vanished {
             return Ok(Self::default());
         }
         let addresses = brokers.iter().map(|it| it.address.clone()).collect();
-        Box::pin(Self::ask_at(cluster, brokers, addresses, names)).await
+        Self::ask_at(cluster, brokers, addresses, names).await
     }
 
     /// This is for questions that come up every few seconds, so only a few brokers are asked by name.
@@ -31,36 +31,32 @@ impl Vanished {
             return Ok(Self::default());
         }
         let listed = cluster.nodes().await?;
-        Box::pin(Self::ask_at(
-            cluster,
-            &listed,
-            witnesses::choose_some(&listed),
-            names,
-        ))
-        .await
+        Self::ask_at(cluster, &listed, witnesses::choose_some(&listed), names).await
     }
 
     /// The brokers at `addresses` may all be cut off, so this also asks those that may know more.
-    async fn ask_at(
-        cluster: &Cluster,
-        listed: &[Node],
+    fn ask_at<'a>(
+        cluster: &'a Cluster,
+        listed: &'a [Node],
         mut addresses: Vec<Address>,
-        names: &[&str],
-    ) -> ClusterResult<Self> {
-        let others = witnesses::find_further(cluster, listed, &addresses).await?;
-        if !others.is_empty() {
-            let (_, witnesses) =
-                witnesses::ask(cluster, [&witnesses::choose_some(listed)[..], &others].concat()).await?;
-            addresses.extend(
-                witnesses
-                    .into_iter()
-                    .map(|it| it.address)
-                    .filter(|it| others.contains(it)),
-            );
-        }
-        let ask = async |address| cluster.only_at(address).metadata(Some(names)).await;
-        let views = try_join_all(addresses.into_iter().map(ask)).await?;
-        Ok(Self { views })
+        names: &'a [&'a str],
+    ) -> BoxFuture<'a, ClusterResult<Self>> {
+        Box::pin(async move {
+            let others = witnesses::find_further(cluster, listed, &addresses).await?;
+            if !others.is_empty() {
+                let (_, witnesses) =
+                    witnesses::ask(cluster, [&witnesses::choose_some(listed)[..], &others].concat()).await?;
+                addresses.extend(
+                    witnesses
+                        .into_iter()
+                        .map(|it| it.address)
+                        .filter(|it| others.contains(it)),
+                );
+            }
+            let ask = async |address| cluster.only_at(address).metadata(Some(names)).await;
+            let views = try_join_all(addresses.into_iter().map(ask)).await?;
+            Ok(Self { views })
+        })
     }
 
     pub fn is_deleted(&self, name: &str, id: &Option<String>) -> bool {

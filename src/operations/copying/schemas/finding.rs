@@ -58,9 +58,7 @@ impl Search<'_> {
                 found => return found.map(Some),
             }
         } else {
-            let (groups, _) = Box::pin(self.cluster.list_reachable_groups())
-                .await
-                .unwrap_or_default();
+            let (groups, _) = self.cluster.list_reachable_groups().await.unwrap_or_default();
             if !groups
                 .iter()
                 .any(|it| it.protocol_type == "sr" && may_have_members(it))

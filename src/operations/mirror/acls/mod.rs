@@ -163,7 +163,7 @@ impl Mirror {
         if self.settings.acls == AclChoice::None {
             return Ok(None);
         }
-        let described = Box::pin(self.source.describe_acls(ALL_ACLS)).await;
+        let described = self.source.describe_acls(ALL_ACLS).await;
         let mut acls = match described.as_ref().map_err(|error| error.code()) {
             Err(ErrorCode::SecurityDisabled | ErrorCode::UnsupportedVersion) => return Ok(None),
             Err(ErrorCode::ClusterAuthorizationFailed) => return Err(AclError::Hidden),
@@ -243,7 +243,7 @@ impl Mirror {
     }
 
     async fn survey_acls(&self, source: &Acls, mut reach: Reach) -> Result<Survey, AclError> {
-        let here = match Box::pin(self.destination.describe_acls(ALL_ACLS)).await {
+        let here = match self.destination.describe_acls(ALL_ACLS).await {
             Err(error) if error.code() == ErrorCode::SecurityDisabled => return Err(AclError::NoAuthorizer),
             here => here.at_destination()?,
         };

@@ -27,7 +27,7 @@ pub(super) async fn has_authorizer(cluster: &Cluster) -> ClusterResult<bool> {
         resource_name: Some(STATE_TOPIC),
         ..ALL_ACLS
     };
-    match Box::pin(cluster.describe_acls(few)).await {
+    match cluster.describe_acls(few).await {
         Err(error) if error.code() == ErrorCode::SecurityDisabled => Ok(false),
         Err(error) if error.code() != ErrorCode::ClusterAuthorizationFailed => Err(error),
         _ => Ok(true),

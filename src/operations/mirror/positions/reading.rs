@@ -53,9 +53,7 @@ impl GroupsHere {
 
     pub async fn read(cluster: &Cluster, groups: &[Group], topics: &TopicIds) -> Self {
         // If the list lacks a group with members, its coordinator still refuses to change its positions.
-        let (mut listed, _) = Box::pin(cluster.list_reachable_groups())
-            .await
-            .unwrap_or_default();
+        let (mut listed, _) = cluster.list_reachable_groups().await.unwrap_or_default();
         listed.retain(may_have_members);
         Self {
             read: read(cluster, groups, topics).await,

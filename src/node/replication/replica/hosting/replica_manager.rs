@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use uuid::Uuid;
@@ -266,40 +267,45 @@ impl ReplicaManager {
 
     /// Answers ListOffsets for one partition. A search by time may go on in the remote store. If the gate
     /// returns `None` because of a shutdown, the error is `RequestTimedOut`.
-    pub async fn find_offset(
-        &self,
-        topic_partition: &TopicPartition,
+    pub fn find_offset<'a>(
+        &'a self,
+        topic_partition: &'a TopicPartition,
         spec: OffsetSpec,
         isolation: Option<FetchIsolation>,
         current_leader_epoch: Option<i32>,
         only_from_leader: bool,
-    ) -> Result<Option<OffsetResult>, ReplicaError> {
-        let partition = self.get_partition(topic_partition)?;
-        let log_dir = partition.log().parent_dir();
-        let (epoch, needs_leader) = (current_leader_epoch, only_from_leader);
-        let is_by_time = matches!(spec, OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp);
-        if !is_by_time {
-            let work =
-                move || partition.list_offset(spec, isolation, epoch, needs_leader, &Allowance::unlimited());
-            let found = self.gate.run_quick(&log_dir, work).await;
-            return found.unwrap_or(Err(ReplicaError::RequestTimedOut));
-        }
-        let searched = partition.clone();
-        // An `Effort` limits the work and the memory of the search, which returns `None` if it needs more.
-        let search = move |effort: Effort| {
-            effort.attempt(|allowance| searched.list_offset(spec, isolation, epoch, needs_leader, allowance))
-        };
-        // A brief effort comes first. Even that runs on the pool, because it reads old parts of the log.
-        let brief = search.clone();
-        let work = move || brief(Effort::Brief);
-        let found_briefly = self.gate.run_blocking(&log_dir, work).await;
-        let found = match found_briefly.ok_or(ReplicaError::RequestTimedOut)? {
-            Some(found) => Some(found),
-            // The brief effort was too little, so the search is repeated with larger ones.
-            None => self.gate.run_long(&log_dir, search).await,
-        };
-        let local = found.unwrap_or(Err(ReplicaError::RequestTimedOut))?;
-        Box::pin(partition.search_remote(spec, isolation, local)).await
+    ) -> BoxFuture<'a, Result<Option<OffsetResult>, ReplicaError>> {
+        Box::pin(async move {
+            let partition = self.get_partition(topic_partition)?;
+            let log_dir = partition.log().parent_dir();
+            let (epoch, needs_leader) = (current_leader_epoch, only_from_leader);
+            let is_by_time = matches!(spec, OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp);
+            if !is_by_time {
+                let work = move || {
+                    partition.list_offset(spec, isolation, epoch, needs_leader, &Allowance::unlimited())
+                };
+                let found = self.gate.run_quick(&log_dir, work).await;
+                return found.unwrap_or(Err(ReplicaError::RequestTimedOut));
+            }
+            let searched = partition.clone();
+            // An `Effort` limits the work and the memory of the search, which returns `None` if it needs more.
+            let search = move |effort: Effort| {
+                effort.attempt(|allowance| {
+                    searched.list_offset(spec, isolation, epoch, needs_leader, allowance)
+                })
+            };
+            // A brief effort comes first. Even that runs on the pool, because it reads old parts of the log.
+            let brief = search.clone();
+            let work = move || brief(Effort::Brief);
+            let found_briefly = self.gate.run_blocking(&log_dir, work).await;
+            let found = match found_briefly.ok_or(ReplicaError::RequestTimedOut)? {
+                Some(found) => Some(found),
+                // The brief effort was too little, so the search is repeated with larger ones.
+                None => self.gate.run_long(&log_dir, search).await,
+            };
+            let local = found.unwrap_or(Err(ReplicaError::RequestTimedOut))?;
+            Box::pin(partition.search_remote(spec, isolation, local)).await
+        })
     }
 
     /// [`Self::find_offset`] below the high watermark of a partition that this broker leads.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join;
+use futures_util::future::{BoxFuture, join};
 
 use super::pool::{Claim, Held, Key, Pool, Ticket};
 use super::span::Block;
@@ -125,19 +125,21 @@ fn block_costs(
 }
 
 impl Reader {
-    pub(super) async fn layout(
-        self: &Arc<Self>,
-        segment: &Arc<RemoteSegment>,
-    ) -> StoreResult<Arc<Held<Layout>>> {
-        let Claim { flight, ticket } = claim_one(&self.layouts, segment, USUAL_MANIFEST_BYTES).await?;
-        if let Some(mut ticket) = ticket {
-            let (reader, segment) = (self.clone(), segment.clone());
-            self.runtime.spawn(async move {
-                let result = reader.download_layout(segment, &mut ticket).await;
-                ticket.end(result);
-            });
-        }
-        flight.wait().await
+    pub(super) fn layout<'a>(
+        self: &'a Arc<Self>,
+        segment: &'a Arc<RemoteSegment>,
+    ) -> BoxFuture<'a, StoreResult<Arc<Held<Layout>>>> {
+        Box::pin(async move {
+            let Claim { flight, ticket } = claim_one(&self.layouts, segment, USUAL_MANIFEST_BYTES).await?;
+            if let Some(mut ticket) = ticket {
+                let (reader, segment) = (self.clone(), segment.clone());
+                self.runtime.spawn(async move {
+                    let result = reader.download_layout(segment, &mut ticket).await;
+                    ticket.end(result);
+                });
+            }
+            flight.wait().await
+        })
     }
 
     async fn download_layout(
