@@ -150,7 +150,7 @@ impl KeyDownloader {
         let mut failures = 0;
         loop {
             let document = self.endpoint.get();
-            let pause = self.retries.delay(failures);
+            let pause = duration(self.retries.delay_ms(failures));
             if document.is_ok() || started.elapsed() + pause > duration(self.retries.max_ms()) {
                 return document;
             }
