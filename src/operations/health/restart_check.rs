@@ -150,8 +150,8 @@ pub fn investigate(cluster: &Cluster, node: i32) -> BoxFuture<'_, ClusterResult<
         // The last committed record of the metadata log is the one before the high watermark.
         let committed = quorum.partition.high_watermark.saturating_sub(1);
         // Three things are asked at once: each broker's state, the voters if `node` is one, and the log
-        // directories of `node`. Only a failure to watch the voters ends the check here. The other two keep their
-        // errors inside an `Ok`, to be judged below.
+        // directories of `node`. Only a failure to watch the voters ends the check here. The other two keep
+        // their errors inside an `Ok`, to be judged below.
         let probes =
             async { Ok(join_all(brokers.iter().map(|broker| probe(cluster, broker, committed))).await) };
         let voters = async {
@@ -193,7 +193,8 @@ pub fn investigate(cluster: &Cluster, node: i32) -> BoxFuture<'_, ClusterResult<
             ));
         }
         let min_isrs = highest_min_isrs(cluster, &up_to_date, &topics_in_sync_on(&metadata, node)).await?;
-        // A topic without `node` in an ISR, or one that was just deleted, gets the min ISR 0, which always holds.
+        // A topic without `node` in an ISR, or one that was just deleted, gets the min ISR 0, which always
+        // holds.
         findings.sets = ReplicaSet::of_partitions(&metadata, &reassignments, |topic| {
             min_isrs.get(topic).copied().unwrap_or(0)
         });

@@ -57,8 +57,8 @@ pub fn ask(cluster: &Cluster, depth: Depth) -> LocalBoxFuture<'_, ClusterResult<
         if has_timed_out(&quorum) {
             join_all(brokers.values_mut().map(|broker| renew_report(cluster, broker))).await;
         }
-        // The second round needs the metadata.
-        // `open_transactions::ask` learns of transactions only from the reports, so with none it asks nothing.
+        // The second round needs the metadata. `open_transactions::ask` learns of transactions only from the
+        // reports, so with none it asks nothing.
         let reports = match depth.transactions {
             true => Vec::from_iter(brokers.values().map(|broker| (&broker.node, &broker.report))),
             false => Vec::new(),

@@ -189,9 +189,9 @@ impl Cluster {
                 });
                 results.collect()
             };
-            // A change of a broker's configs goes to that broker, which checks it before it forwards it. A client
-            // that talks to controllers sends it to the active one instead. Loggers always change on their own
-            // node.
+            // A change of a broker's configs goes to that broker, which checks it before it forwards it. A
+            // client that talks to controllers sends it to the active one instead. Loggers always change on
+            // their own node.
             let asks_its_node = |resource: &ConfigResource| {
                 !self.settings().uses_controllers
                     || resource.resource_type == ConfigResourceType::BrokerLogger

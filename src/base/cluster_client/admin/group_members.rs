@@ -67,7 +67,8 @@ impl Cluster {
     ) -> BoxFuture<'a, ByGroup<GroupDescription>> {
         Box::pin(async move {
             let mut described = self.describe_as_consumer_groups(groups).await;
-            // A group that ConsumerGroupDescribe does not find, or cannot be asked about, may be a classic one.
+            // A group that ConsumerGroupDescribe does not find, or cannot be asked about, may be a classic
+            // one.
             let mut maybe_classic = Vec::new();
             for (group, result) in &described {
                 if is_not_found(result) || has_failed_with(result, ErrorCode::UnsupportedVersion) {

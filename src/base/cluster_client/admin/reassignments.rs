@@ -87,9 +87,9 @@ impl Cluster {
         conditions: &'a MoveConditions,
     ) -> BoxFuture<'a, ClusterResult<ByPartition<()>>> {
         Box::pin(async move {
-            // Version 0 cannot forbid a change of the replication factor. If the caller forbids it, nothing may
-            // move then. Only `request` learns the version, so it sends an empty request and sets this flag,
-            // which makes `read` fail.
+            // Version 0 cannot forbid a change of the replication factor. If the caller forbids it, nothing
+            // may move then. Only `request` learns the version, so it sends an empty request and sets this
+            // flag, which makes `read` fail.
             let is_broker_too_old = AtomicBool::new(false);
             let request = |version| {
                 let is_too_old = version == 0 && !allows_replication_factor_change;

@@ -42,8 +42,8 @@ impl Cluster {
     fn ask_registrations(&self, wants_fenced: bool) -> BoxFuture<'_, ClusterResult<Registrations>> {
         Box::pin(async move {
             // The version is known only when `call` builds the request, so `request` notes here for `read`
-            // whether it could ask for fenced brokers. Nothing races: the atomic only lets both closures share
-            // the flag.
+            // whether it could ask for fenced brokers. Nothing races: the atomic only lets both closures
+            // share the flag.
             let includes_fenced = AtomicBool::new(false);
             let request = |version| {
                 let includes = wants_fenced && version >= FIRST_VERSION_WITH_FENCED_BROKERS;

@@ -369,7 +369,8 @@ impl Cluster {
                 let topic = WritableTxnMarkerTopic::default()
                     .with_name(topic_name(&partition.topic))
                     .with_partition_indexes(vec![partition.partition]);
-                // A leader that lacks the field could not refuse a late commit, so it is sent no marker at all.
+                // A leader that lacks the field could not refuse a late commit, so it is sent no marker at
+                // all.
                 let is_understood =
                     marker.transaction_version == 0 || version >= FIRST_VERSION_WITH_TRANSACTION_VERSION;
                 let marker = is_understood.then(|| marker.clone().with_topics(vec![topic]));

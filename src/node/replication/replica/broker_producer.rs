@@ -61,8 +61,8 @@ impl BrokerProducer {
             let destination = self.destination(leader);
             // The semaphore is never closed.
             let _permit = destination.permits.acquire().await;
-            // The leader may have changed during that wait. Without this check, each call that has queued up for
-            // a broker that hangs would still try it, long after it was fenced.
+            // The leader may have changed during that wait. Without this check, each call that has queued up
+            // for a broker that hangs would still try it, long after it was fenced.
             if self
                 .leader_of(target)
                 .is_none_or(|(current, _)| current != leader)

@@ -59,7 +59,8 @@ impl ReplicaManager {
                 Some(Err(error)) = checks.join_next() => if let Ok(panic) = error.try_into_panic() {
                     std::panic::resume_unwind(panic);
                 },
-                // This reports to the controller for Apache Kafka brokers, which do not report their own logs.
+                // This reports to the controller for Apache Kafka brokers, which do not report their own
+                // logs.
                 () = self.report_foreign_logs(&links) => {}
                 () = self.run_tiering(&links) => {}
             }

@@ -288,7 +288,8 @@ impl ReplicaManager {
                 return found.unwrap_or(Err(ReplicaError::RequestTimedOut));
             }
             let searched = partition.clone();
-            // An `Effort` limits the work and the memory of the search, which returns `None` if it needs more.
+            // An `Effort` limits the work and the memory of the search, which returns `None` if it needs
+            // more.
             let search = move |effort: Effort| {
                 effort.attempt(|allowance| {
                     searched.list_offset(spec, isolation, epoch, needs_leader, allowance)
