@@ -104,6 +104,24 @@ fn every_file_begins_with_its_purpose() {
     fail_with("files without a `//!` header that says what they own", offences);
 }
 
+/// A slow test that is renamed would return to the README's command unnoticed.
+#[test]
+fn slow_tests_exist() {
+    let mut paths = Vec::new();
+    rust_files(&root().join("src"), &mut paths);
+    rust_files(&root().join("tests/it"), &mut paths);
+    let code = String::from_iter(paths.iter().map(|path| fs::read_to_string(path).unwrap()));
+    let definitions = ["fn ", "mod "]
+        .into_iter()
+        .flat_map(|word| code.split(word).skip(1));
+    let names = BTreeSet::from_iter(definitions.filter_map(|rest| rest.split(['(', ';', ' ']).next()));
+    let list = fs::read_to_string(root().join("tests/slow-tests.txt")).unwrap();
+    let is_unknown = |line: &&str| !line.split_terminator("::").all(|name| names.contains(name));
+    let lines = list.lines().filter(|line| !line.starts_with('#'));
+    let offences = lines.filter(is_unknown).map(str::to_owned).collect();
+    fail_with("lines of tests/slow-tests.txt that name no test", offences);
+}
+
 /// Returns the folders of the crates that the manifest of `folder` names, also for its tests.
 fn dependencies_of(folder: &str) -> Vec<&'static str> {
     let manifest = fs::read_to_string(root().join(format!("src/{folder}/Cargo.toml"))).unwrap_or_default();
