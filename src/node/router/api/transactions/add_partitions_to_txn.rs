@@ -98,7 +98,9 @@ async fn add(
             refusal(topic, partition).unwrap_or(ErrorCode::OperationNotAttempted)
         }));
     }
-    let partitions: BTreeSet<TopicPartition> = partitions_of(&requested.topics).collect();
+    // A request may repeat a partition millions of times, and `collect` would hold all copies at once.
+    let mut partitions = BTreeSet::new();
+    partitions.extend(partitions_of(&requested.topics));
     let (producer_id, epoch) = (requested.producer_id.0, requested.producer_epoch);
     let transaction = Transaction::new(&requested.transactional_id, producer_id, epoch);
     let coordinator = &context.broker.transaction_coordinator;
