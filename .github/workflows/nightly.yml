@@ -22,4 +22,7 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/toolchains
       - run: .github/prepare-runner
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run --long --shard ${{ matrix.shard }}/${{ strategy.job-total }}
+      # The Kubernetes of the tests in deploy/ needs cgroup v1, which GitHub's runners lack.
+      - run: >
+          sudo --preserve-env env "PATH=$PATH" "HOME=$HOME"
+          .ci/run --long --shard ${{ matrix.shard }}/${{ strategy.job-total }} --skip deploy/
