@@ -13,6 +13,8 @@ use std::time::Duration;
 
 use tracing_subscriber::fmt::format::Writer;
 
+use crate::kinds::{run_seeds_with_kinds, struck_in};
+
 const SEED_VARIABLE: &str = "KAVKA_ISOLATED_SEED";
 /// Set to a filter such as `info` or `kavka::replica=debug`, this adds the nodes' log lines to the history.
 const TRACE_VARIABLE: &str = "KAVKA_SIMULATION_TRACE";
@@ -94,6 +96,13 @@ impl Isolated {
             println!("{history}");
         }
         history
+    }
+
+    /// Each seed must succeed, and those below `first_seeds` must together inject the `expected` kinds.
+    pub fn expect_every_kind(&self, default_count: u64, first_seeds: u64, expected: &[String]) {
+        run_seeds_with_kinds(default_count, first_seeds, expected, |seed| {
+            struck_in(&self.history_of_success(seed))
+        });
     }
 
     /// Tries the seeds until one shows this violation.

@@ -6,6 +6,7 @@
 mod clock;
 mod cluster;
 mod isolation;
+mod kinds;
 mod network;
 mod raft;
 mod scheduler;

@@ -45,9 +45,14 @@ struct LastProduced {
     last_offset: i64,
 }
 
+/// `Model::step` draws its operation from these numbers.
+const OPERATIONS: std::ops::Range<u8> = 0..100;
+
 struct Model {
     seed: u64,
     random: fastrand::Rng,
+    /// The operations that come before the random ones.
+    planned: Vec<u8>,
     disk: Arc<SimDisk>,
     clock: Arc<TestClock>,
     manager: LogManager,
@@ -145,6 +150,7 @@ impl Model {
         Self {
             seed,
             random: fastrand::Rng::with_seed(seed),
+            planned: Vec::new(),
             disk,
             clock,
             manager,
@@ -301,9 +307,9 @@ impl Model {
         }
     }
 
-    fn restart_cleanly(&mut self) {
+    fn restart_cleanly(&mut self, loses_power: bool) {
         self.manager.shutdown(1).unwrap();
-        if self.random.bool() {
+        if loses_power {
             self.disk.lose_power(self.random.u64(..));
         }
         self.checkpointed_start = self.start;
@@ -364,11 +370,11 @@ impl Model {
 
     /// A write fails, perhaps half done: the directory is offline, the process ends, and starts on a disk
     /// that works.
-    fn fail_write(&mut self) {
+    fn fail_write(&mut self, is_torn: bool) {
         let (bytes, values) = self.batch(false);
         self.note_history(&values);
         let after = self.random.u64(0..4);
-        if self.random.bool() {
+        if is_torn {
             self.disk
                 .tear_write(after, self.random.usize(0..=100), std::io::ErrorKind::StorageFull);
         } else {
@@ -398,7 +404,7 @@ impl Model {
     }
 
     fn step(&mut self) {
-        let operation = self.random.u8(0..100);
+        let operation = self.planned.pop().unwrap_or_else(|| self.random.u8(OPERATIONS));
         if std::env::var("KAVKA_LOG_MODEL_TRACE").is_ok() {
             let epochs = self.log.leader_epochs();
             let (recovery_point, segments) = (self.log.recovery_point(), self.log.segment_base_offsets());
@@ -424,10 +430,10 @@ impl Model {
                 self.clock.advance(70_000);
                 self.manager.run_deletion(self.clock.monotonic_ms());
             }
-            90..=91 => self.restart_cleanly(),
+            90..=91 => self.restart_cleanly(operation == 90),
             92..=94 => self.kill(),
             95..=97 => self.lose_power(),
-            _ => self.fail_write(),
+            _ => self.fail_write(operation == 98),
         }
     }
 }
@@ -437,6 +443,11 @@ fn random_operations_with_crashes_keep_what_was_promised() {
     let steps = environment("KAVKA_LOG_MODEL_STEPS", 150);
     run_seeds(31, |seed| {
         let mut model = Model::new(seed);
+        // The first seed leaves no operation to chance, so a few seeds have every kind of fault.
+        if seed == 0 {
+            model.planned.extend(OPERATIONS);
+            model.random.shuffle(&mut model.planned);
+        }
         for _ in 0..steps {
             model.step();
         }

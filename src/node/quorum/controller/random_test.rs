@@ -29,10 +29,9 @@ fn standbys_equal_the_active_controller_and_eligible_replicas_lead() {
 
 fn run(seed: u64) {
     let mut random = Rng::with_seed(seed);
-    // These are the levels of Kafka 3.3, 3.9, 4.0 and 4.4.
-    let (version, elr) = random
-        .choice([(7, 0), (21, 0), (25, 0), (33, 1), (33, 1)])
-        .unwrap();
+    // These are the levels of Kafka 3.3, 3.9, 4.0 and 4.4. A few seeds in a row have them all.
+    let levels = [(7, 0), (21, 0), (25, 0), (33, 1), (33, 1)];
+    let (version, elr) = levels[seed as usize % levels.len()];
     let features = vec![
         feature_level("metadata.version", version),
         feature_level("eligible.leader.replicas.version", elr),

@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use super::log_files::StoredBatch;
 use crate::isolation::now_ms;
+use crate::kinds::{kinds, note_struck};
 use kavka_buckets::{Bucket, StoreError, StoreResult, Upload};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::ids::uuid_text;
@@ -22,6 +23,30 @@ use kavka_concepts::ids::uuid_text;
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// The length of a topic id in a key, with the dash before it.
 const TOPIC_ID_CHARS: usize = 23;
+
+kinds! {
+    /// What a request can meet in a bad `Mood`, apart from latency.
+    pub enum StoreFault {
+        Stall,
+        Failure,
+        Lie,
+        RefusedDeletion,
+    }
+}
+
+impl StoreFault {
+    /// A mood with only this fault, so that no other keeps a request from meeting it.
+    pub fn mood(self) -> Mood {
+        let mut mood = Mood::default();
+        match self {
+            Self::Stall => mood.stalls_until_ms = now_ms() + 1000,
+            Self::Failure => mood.failure_percent = 50,
+            Self::Lie => mood.lie_percent = 40,
+            Self::RefusedDeletion => mood.refuses_deletions = true,
+        }
+        mood
+    }
+}
 
 /// How the store misbehaves at present. The default is a healthy store.
 #[derive(Debug, Clone, Copy, Default)]
@@ -104,9 +129,15 @@ impl Mood {
             tokio::time::sleep(Duration::from_millis(latency_ms + more_ms.max(0) as u64))
         };
         let maybe_fail = || match fastrand::u8(..200) < self.failure_percent {
-            true => Err(StoreError::Unavailable("the simulated store fails".to_owned())),
+            true => {
+                note_struck(StoreFault::Failure);
+                Err(StoreError::Unavailable("the simulated store fails".to_owned()))
+            }
             false => Ok(()),
         };
+        if self.stalls_until_ms > now_ms() {
+            note_struck(StoreFault::Stall);
+        }
         delay(self.stalls_until_ms - now_ms()).await;
         maybe_fail()?;
         let result = effect();
@@ -149,6 +180,7 @@ impl State {
         let range = range.map_or(0..object.len(), |range| range.start as usize..range.end as usize);
         let mut bytes = object[range.clone()].to_vec();
         if fastrand::u8(..100) < self.mood.lie_percent {
+            note_struck(StoreFault::Lie);
             // A bit is flipped only where a checksum covers it: in the last byte of an uncompressed segment.
             let can_flip =
                 key.ends_with(".log") && range.end == object.len() && !object.starts_with(&ZSTD_MAGIC);
@@ -203,6 +235,7 @@ impl Bucket for SimBucket {
     fn delete<'a>(&'a self, keys: &'a [String]) -> BoxFuture<'a, StoreResult<()>> {
         Box::pin(async move {
             if self.0.lock().mood.refuses_deletions {
+                note_struck(StoreFault::RefusedDeletion);
                 return Err(StoreError::Unavailable(
                     "the simulated store deletes nothing".to_owned(),
                 ));

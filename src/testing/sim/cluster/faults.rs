@@ -2,24 +2,29 @@
 //!
 //! A choice that `pick` is given twice is twice as likely. A machine's `may_fail` lets its node end with an
 //! error without failing the run.
+//!
+//! A fault may find no chance to strike, or be replaced by a kill. So each kind calls `note_struck` itself,
+//! unless it is in `UNCONDITIONAL`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::bucket::Mood;
+use super::bucket::{Mood, StoreFault};
 use super::holes::has_unflushed_roll;
 use super::invariants::{Destruction, registration};
 use super::self_healing::events::{EVENTS, Event};
 use super::setup::{Hazard, Setup, pick, shuffled};
+use super::workloads::client::Client;
 use super::workloads::producers::PLAIN;
 use super::workloads::transfers::TRANSFERS;
 use super::world::{CLIENTS, World};
 use super::{levels, log_files};
 use crate::isolation::{note, now_ms};
+use crate::kinds::{Kind, OVERTIME_MS, is_required, kinds, next_required, note_struck, pick_kind};
 use crate::scheduler::Scheduler;
 use kavka_client::decode_response;
 use kavka_concepts::{ConfigResource, TopicPartition};
@@ -35,45 +40,47 @@ const ROLL_WAIT_MS: i64 = 600;
 /// Where a batch's CRC begins. A flipped bit from here on makes the check of the CRC fail.
 const CHECKSUM_POSITION: usize = 17;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fault {
-    Kill,
-    KillAll,
-    Stop,
-    StopAll,
-    PowerLoss,
-    PowerLossOfSome,
-    PowerLossOfAll,
-    PowerLossAfterRoll,
-    /// The machines of a partition's followers fall silent for seconds, and keep their data.
-    VanishedFollowers,
-    NewDisk,
-    RemovedFolder,
-    FlippedBit,
-    FullDisk,
-    Pause,
-    StalledThread,
-    ClockJump,
-    Cut,
-    /// Connections of a node are reset.
-    Reset,
-    SlowNetwork,
-    Reassignment,
-    RemovedLeader,
-    CancelledReassignment,
-    DeletedRecords,
-    /// The store of tiered storage gets slow, fails or lies.
-    BadStore,
-    ChangedConfig,
-    FailedLogDir,
-    NewLogDir,
-    /// A replica moves to another log directory of its broker.
-    Move,
-    /// Some feature levels rise.
-    Raise,
-    Hazard(Hazard),
-    /// Something that self-healing is for, or must heed.
-    Event(Event),
+kinds! {
+    pub enum Fault {
+        Kill,
+        KillAll,
+        Stop,
+        StopAll,
+        PowerLoss,
+        PowerLossOfSome,
+        PowerLossOfAll,
+        PowerLossAfterRoll,
+        /// The machines of a partition's followers fall silent for seconds, and keep their data.
+        VanishedFollowers,
+        NewDisk,
+        RemovedFolder,
+        FlippedBit,
+        FullDisk,
+        Pause,
+        StalledThread,
+        ClockJump,
+        Cut,
+        /// Connections of a node are reset.
+        Reset,
+        SlowNetwork,
+        Reassignment,
+        RemovedLeader,
+        CancelledReassignment,
+        DeletedRecords,
+        /// The store of tiered storage gets slow, fails or lies.
+        BadStore,
+        ChangedConfig,
+        FailedLogDir,
+        NewLogDir,
+        /// A replica moves to another log directory of its broker.
+        Move,
+        /// Some feature levels rise.
+        Raise,
+        /// The hazard of the run's setup.
+        Hazard,
+        /// Something that self-healing is for, or must heed.
+        Event,
+    }
 }
 
 /// Each fault with its weight.
@@ -100,6 +107,21 @@ const FAULTS: [(Fault, usize); 22] = [
     (Fault::Reassignment, 2),
     (Fault::RemovedLeader, 2),
     (Fault::DeletedRecords, 1),
+];
+
+/// These take effect whenever their victim runs.
+const UNCONDITIONAL: [Fault; 11] = [
+    Fault::Kill,
+    Fault::KillAll,
+    Fault::Stop,
+    Fault::StopAll,
+    Fault::FullDisk,
+    Fault::Pause,
+    Fault::StalledThread,
+    Fault::ClockJump,
+    Fault::Cut,
+    Fault::Reset,
+    Fault::SlowNetwork,
 ];
 
 /// These need several log directories.
@@ -156,6 +178,8 @@ struct Injector<'a> {
     is_careful: bool,
     /// The highest `min.insync.replicas` that a change of configs may set.
     min_isr_max: usize,
+    /// What `Fault::Event` picks from.
+    events: Vec<Event>,
     sequels: Scheduler<Sequel>,
     /// The leaders that have just missed the response to a change of an ISR.
     uninformed_leaders: Arc<Mutex<Vec<HostId>>>,
@@ -163,39 +187,71 @@ struct Injector<'a> {
 
 /// Returns when all faults are over, although nodes may still be on their way back.
 pub fn inject(world: &mut World) {
-    let kinds = choose_kinds(&world.setup);
+    let events = choose_events(&world.setup);
+    let kinds = choose_kinds(&world.setup, events.len());
     // A replica with a flipped bit leaves the ISR for its repair, so `min.insync.replicas` must allow that.
-    let spare_replicas = usize::from(kinds.iter().any(|(fault, _)| *fault == Fault::FlippedBit));
+    let flips_bits =
+        is_required(Fault::FlippedBit) || kinds.iter().any(|(fault, _)| *fault == Fault::FlippedBit);
+    let spare_replicas = usize::from(flips_bits);
     let min_isr_max = world.setup.min_isr.max(world.setup.replicas - spare_replicas);
     let faults = Vec::from_iter(kinds.iter().flat_map(|(fault, weight)| vec![*fault; *weight]));
     // The invariants take a damaged batch for one that is held, so they could not excuse a loss behind it.
-    let is_careful = fastrand::u8(..3) > 0 || world.setup.hazard == Some(Hazard::DamagedOnlyCopy);
+    let is_careful = fastrand::u8(..3) > 0
+        || world.setup.hazard == Some(Hazard::DamagedOnlyCopy)
+        || is_required(Fault::FlippedBit);
     let mut injector = Injector {
         world,
         is_careful,
         min_isr_max,
+        events,
         sequels: Scheduler::new(),
         uninformed_leaders: Arc::default(),
     };
     note(format_args!(
-        "the faults are {kinds:?}, careful: {}",
-        injector.is_careful
+        "the faults are {kinds:?}, the events {:?}, careful: {}",
+        injector.events, injector.is_careful
     ));
     let (end_ms, pause_ms_max) = (now_ms() + FAULT_PHASE_MS, pick(&[400, 1000, 2000]));
+    // Amid random faults, the cluster is seldom well enough for these. They get part of the phase.
+    injector.strike_until_none(|| Fault::all_but(&UNCONDITIONAL).find(|fault| is_required(*fault)));
+    let end_ms = end_ms.max(now_ms() + FAULT_PHASE_MS / 2);
     while now_ms() < end_ms {
         // Faults come in bursts, because the short moments after a fault are the dangerous ones.
         injector.run_for(fastrand::i64(1..pick(&[30, pause_ms_max, pause_ms_max])));
-        let (id, partition) = injector.choose_victim();
-        injector.strike(pick(&faults), id, partition);
+        if let Some(fault) = required_fault() {
+            injector.strike_some_victim(fault);
+        }
+        injector.strike_some_victim(pick(&faults));
     }
+    injector.strike_until_none(required_fault);
     injector.heal();
     if world.setup.first_level.is_some() {
         levels::raise_all(world);
     }
 }
 
+fn required_fault() -> Option<Fault> {
+    next_required::<Fault>()
+        .or(next_required::<StoreFault>().map(|_| Fault::BadStore))
+        .or(next_required::<Hazard>().map(|_| Fault::Hazard))
+        .or(next_required::<Event>().map(|_| Fault::Event))
+}
+
+/// True half of the time, but not for a required request, which the second fault could foil again and again.
+fn is_followed_by_fault(request: Fault) -> bool {
+    fastrand::bool() && !is_required(request)
+}
+
+/// The events of one run, each as often as its weight.
+fn choose_events(setup: &Setup) -> Vec<Event> {
+    let events = EVENTS
+        .into_iter()
+        .filter(|_| setup.healing.is_some() && fastrand::u8(..3) > 0);
+    events.flat_map(|(event, weight)| vec![event; weight]).collect()
+}
+
 /// The faults of one run, with weights. A run leaves out some kinds, so that the others meet more often.
-fn choose_kinds(setup: &Setup) -> Vec<(Fault, usize)> {
+fn choose_kinds(setup: &Setup, weight_of_events: usize) -> Vec<(Fault, usize)> {
     let mut kinds = Vec::from_iter(FAULTS.into_iter().filter(|_| fastrand::u8(..3) > 0));
     // The list must not be empty.
     kinds.push((Fault::Kill, 1));
@@ -208,10 +264,9 @@ fn choose_kinds(setup: &Setup) -> Vec<(Fault, usize)> {
     if setup.first_level.is_some() {
         kinds.push((Fault::Raise, 6));
     }
-    kinds.extend(setup.hazard.map(|hazard| (Fault::Hazard(hazard), 12)));
-    if setup.healing.is_some() {
-        let events = EVENTS.into_iter().filter(|_| fastrand::u8(..3) > 0);
-        kinds.extend(events.map(|(event, weight)| (Fault::Event(event), weight)));
+    kinds.extend(setup.hazard.map(|_| (Fault::Hazard, 12)));
+    if weight_of_events > 0 {
+        kinds.push((Fault::Event, weight_of_events));
     }
     if setup.log_dir_count > 1 {
         kinds.extend(FAULTS_OF_LOG_DIRS.into_iter().filter(|_| fastrand::u8(..5) > 0));
@@ -250,7 +305,28 @@ impl Injector<'_> {
         }
     }
 
+    /// Tries the fault that `next` names, until it names none.
+    fn strike_until_none(&mut self, next: fn() -> Option<Fault>) {
+        let deadline_ms = now_ms() + OVERTIME_MS;
+        while let Some(fault) = next().filter(|_| now_ms() < deadline_ms) {
+            // A failed attempt may kill a node, so attempts in a row could keep the cluster from recovering.
+            let mut machines = self.world.machines.values();
+            if machines.all(|it| it.node.is_some() || it.away_until_ms > now_ms()) {
+                self.strike_some_victim(fault);
+            }
+            self.run_for(50);
+        }
+    }
+
+    fn strike_some_victim(&mut self, fault: Fault) {
+        let (id, partition) = self.choose_victim();
+        self.strike(fault, id, partition);
+    }
+
     fn strike(&mut self, fault: Fault, id: HostId, partition: TopicPartition) {
+        if UNCONDITIONAL.contains(&fault) && self.world.node(id).is_some() {
+            note_struck(fault);
+        }
         let nodes = shuffled(&self.world.setup.nodes());
         match fault {
             Fault::Kill => self.kill(id),
@@ -258,19 +334,22 @@ impl Injector<'_> {
             Fault::Stop => self.stop(id),
             Fault::StopAll => nodes.into_iter().for_each(|id| self.stop(id)),
             Fault::PowerLoss => self.cut_power_of_one(id, partition),
-            Fault::PowerLossOfSome => self.cut_power_together(&nodes[..fastrand::usize(1..=nodes.len())]),
-            Fault::PowerLossOfAll => self.cut_power_together(&nodes),
+            Fault::PowerLossOfSome => {
+                self.cut_power_together(fault, &nodes[..fastrand::usize(1..=nodes.len())])
+            }
+            Fault::PowerLossOfAll => self.cut_power_together(fault, &nodes),
             Fault::PowerLossAfterRoll => self.cut_power_after_roll(),
             Fault::VanishedFollowers => self.silence_followers(&partition),
             Fault::NewDisk if !self.may_destroy(id) => self.kill(id),
             Fault::NewDisk => {
+                note_struck(fault);
                 self.world.replace_disk(id);
                 self.world.restart_after(id, duration_ms());
             }
             // Half of the time the folder goes after a clean shutdown, and otherwise with a kill.
             Fault::RemovedFolder if fastrand::bool() => self.stop_and_remove_folder(id, partition),
             Fault::RemovedFolder => self.remove_folder(id, &partition),
-            Fault::FlippedBit if self.can_repair(id) => self.flip_bit(id, &partition, i64::MAX),
+            Fault::FlippedBit if self.can_repair(id) => self.flip_bit(fault, id, &partition, i64::MAX),
             Fault::FlippedBit => {}
             Fault::FullDisk => self.fill_disk(id),
             Fault::Pause => self.world.pause(id, duration_ms()),
@@ -288,8 +367,9 @@ impl Injector<'_> {
                 self.reassign(fault, id, partition);
             }
             Fault::DeletedRecords if *partition.topic == *PLAIN.name => {
-                self.world
-                    .spawn(async |mut admin| admin.delete_records(partition).await);
+                self.ask(fault, async |mut admin| {
+                    !admin.delete_records(partition).await.is_error()
+                });
             }
             Fault::DeletedRecords => {}
             Fault::BadStore => self.upset_store(),
@@ -297,17 +377,31 @@ impl Injector<'_> {
             Fault::FailedLogDir => self.break_log_dir(id),
             Fault::NewLogDir if !self.may_destroy(id) => self.kill(id),
             Fault::NewLogDir => {
+                note_struck(fault);
                 self.world
                     .replace_log_dir(id, pick(self.world.setup.log_dirs()).as_ref());
                 self.world.restart_after(id, duration_ms());
             }
             Fault::Move => self.move_replica(id, partition),
-            Fault::Raise => levels::raise_some(self.world),
-            Fault::Hazard(Hazard::LostMarker) => self.lose_marker(),
-            Fault::Hazard(Hazard::DamagedOnlyCopy) => self.damage_only_copy(partition),
-            Fault::Event(Event::Destruction) if !self.may_destroy(id) => self.kill(id),
-            Fault::Event(event) => event.strike(self.world, id, partition),
+            Fault::Raise => self.ask(fault, levels::raise_some),
+            Fault::Hazard => match self.world.setup.hazard.unwrap() {
+                Hazard::LostMarker => self.lose_marker(),
+                Hazard::DamagedOnlyCopy => self.damage_only_copy(partition),
+            },
+            Fault::Event => match pick_kind(&self.events) {
+                Event::Destruction if !self.may_destroy(id) => self.kill(id),
+                event => event.strike(self.world, id, partition),
+            },
         }
+    }
+
+    /// The administrator makes one attempt, which returns true if the cluster has accepted it.
+    fn ask(&self, fault: Fault, attempt: impl AsyncFnOnce(Client) -> bool + 'static) {
+        self.world.spawn(async move |admin| {
+            if attempt(admin).await {
+                note_struck(fault);
+            }
+        });
     }
 
     /// Returns a node and a partition. Leaders and their followers are hit more often than chance would.
@@ -381,21 +475,22 @@ impl Injector<'_> {
             let sequel = Sequel::Strike(pick(&FAULTS_AMID_FAILOVERS), id, partition);
             self.sequels.after(duration_ms(), sequel);
         }
-        self.cut_power_together(&[id]);
+        self.cut_power_together(Fault::PowerLoss, &[id]);
     }
 
     /// Half of the time, the first node is in the middle of a turn. The store could not undo the rest of it.
-    fn cut_power_together(&mut self, ids: &[HostId]) {
+    fn cut_power_together(&mut self, fault: Fault, ids: &[HostId]) {
         if self.world.setup.tiers.is_none() && fastrand::bool() {
             self.world.interrupt(ids[0], fastrand::u64(..pick(&[4, 40])));
         }
-        ids.iter().for_each(|id| self.cut_power(*id));
+        ids.iter().for_each(|id| self.cut_power(fault, *id));
     }
 
-    fn cut_power(&mut self, id: HostId) {
+    fn cut_power(&mut self, fault: Fault, id: HostId) {
         if !self.may_suffer(id, Destruction::OfUnsynced) {
             return self.kill(id);
         }
+        note_struck(fault);
         let duration_ms = duration_ms();
         match fastrand::u8(..3) {
             0 => self.world.cut_power_at_worst(id),
@@ -407,13 +502,19 @@ impl Injector<'_> {
     }
 
     fn reassign(&mut self, fault: Fault, id: HostId, partition: TopicPartition) {
-        if fastrand::bool() {
+        if is_followed_by_fault(fault) {
             let sequel = Sequel::Strike(pick(&FAULTS_AMID_REASSIGNMENTS), id, partition.clone());
             self.sequels.after(fastrand::i64(0..pick(&[60, 600])), sequel);
         }
-        self.world.spawn(async move |mut admin| match fault {
+        self.ask(fault, async move |mut admin| match fault {
             Fault::RemovedLeader => admin.remove_leader(partition).await,
-            Fault::CancelledReassignment => admin.reassign_to(&partition, None).await,
+            Fault::CancelledReassignment => {
+                // A required one does not come as the sequel of a reassignment.
+                if is_required(fault) {
+                    admin.reassign(partition.clone()).await;
+                }
+                admin.reassign_to(&partition, None).await
+            }
             _ => admin.reassign(partition).await,
         });
     }
@@ -425,6 +526,7 @@ impl Injector<'_> {
         if !partition.has_leader() || partition.isr.len() == 1 {
             return;
         }
+        note_struck(Fault::VanishedFollowers);
         note(format_args!(
             "the followers of {name} vanish for {duration_ms} ms"
         ));
@@ -446,7 +548,7 @@ impl Injector<'_> {
         for _ in 0..ROLL_WAIT_MS / 20 {
             self.run_for(20);
             if let Some(id) = brokers.iter().find(|id| has_unflushed_roll(self.world, **id)) {
-                return self.cut_power(*id);
+                return self.cut_power(Fault::PowerLossAfterRoll, *id);
             }
         }
     }
@@ -464,6 +566,9 @@ impl Injector<'_> {
     fn remove_folder(&mut self, id: HostId, partition: &TopicPartition) {
         if !self.may_destroy(id) {
             return self.kill(id);
+        }
+        if !log_files::folders_of(&self.world.machines[&id].disk, partition).is_empty() {
+            note_struck(Fault::RemovedFolder);
         }
         self.world.remove_folder(id, partition);
         self.world.restart_after(id, duration_ms());
@@ -485,6 +590,7 @@ impl Injector<'_> {
         let cuts: Option<Vec<_>> = replicas.iter().map(cut_of).collect();
         drop(invariants);
         for (id, path, size) in cuts.unwrap_or_default() {
+            note_struck(Hazard::LostMarker);
             note(format_args!(
                 "node {id} is about to lose the last marker of {name}"
             ));
@@ -512,6 +618,7 @@ impl Injector<'_> {
             let flushed_end = log_files::checkpointed_recovery_point(disk, log.parent_path(), &name);
             let is_tiered = self.world.setup.tiers.is_some();
             self.flip_bit(
+                Hazard::DamagedOnlyCopy,
                 id,
                 &name,
                 flushed_end.min(if is_tiered { log.tiered_end() } else { i64::MAX }),
@@ -521,7 +628,7 @@ impl Injector<'_> {
 
     /// The bit lies below `below` in a closed segment, so that the scrub, the broker's periodic check of its
     /// files, finds it. A partition gets only one such damage.
-    fn flip_bit(&mut self, id: HostId, name: &TopicPartition, below: i64) {
+    fn flip_bit(&mut self, kind: impl Kind, id: HostId, name: &TopicPartition, below: i64) {
         let mut invariants = self.world.invariants.borrow_mut();
         let (partition, disk) = (invariants.partition(name), &self.world.machines[&id].disk);
         if !partition.damaged.is_empty() {
@@ -553,6 +660,7 @@ impl Injector<'_> {
         disk.flip_bit(&segment.path, 8 * position as u64 + fastrand::u64(..8))
             .unwrap();
         partition.damaged.insert(id);
+        note_struck(kind);
     }
 
     fn move_clock(&mut self, id: HostId) {
@@ -572,9 +680,12 @@ impl Injector<'_> {
             false => ("internal.segment.bytes", pick(&[500, 1000, 2500])),
         };
         if *partition.topic != *REMOTE_LOG_METADATA_TOPIC {
-            self.world.spawn(async move |mut admin| {
+            self.ask(Fault::ChangedConfig, async move |mut admin| {
                 let topic = ConfigResource::topic(&partition.topic);
-                admin.alter_configs(&topic, &[(key, &value.to_string())]).await
+                admin
+                    .alter_configs(&topic, &[(key, &value.to_string())])
+                    .await
+                    .is_ok()
             });
         }
     }
@@ -583,6 +694,7 @@ impl Injector<'_> {
         if !self.world.setup.brokers.contains(&id) {
             return;
         }
+        note_struck(Fault::FailedLogDir);
         let (dir, can_be_read) = (pick(self.world.setup.log_dirs()), fastrand::bool());
         note(format_args!(
             "node {id}: {dir} fails, and can be read: {can_be_read}"
@@ -598,15 +710,22 @@ impl Injector<'_> {
         if !self.world.setup.brokers.contains(&id) {
             return;
         }
-        if fastrand::bool() {
+        if is_followed_by_fault(Fault::Move) {
             let sequel = Sequel::Strike(pick(&FAULTS_AMID_MOVES), id, partition.clone());
             self.sequels.after(fastrand::i64(0..pick(&[40, 40, 600])), sequel);
         }
         let dir = pick(self.world.setup.log_dirs());
-        self.world.spawn(async move |mut admin| {
-            admin
-                .move_to_dir(id, &partition.topic, vec![partition.partition], dir)
-                .await;
+        let log = self
+            .world
+            .invariants
+            .borrow()
+            .partitions
+            .get(&partition)
+            .and_then(|it| it.log(id));
+        let is_elsewhere = log.is_some_and(|log| log.parent_path() != Path::new(dir));
+        self.ask(Fault::Move, async move |mut admin| {
+            let indexes = vec![partition.partition];
+            admin.move_to_dir(id, &partition.topic, indexes, dir).await && is_elsewhere
         });
     }
 
@@ -672,7 +791,7 @@ impl Injector<'_> {
     }
 
     fn upset_store(&mut self) {
-        let mood = Mood {
+        let drawn = Mood {
             latency_ms_max: pick(&[5, 50, 300]),
             stalls_until_ms: now_ms() + pick(&[0, 0, 1]) * duration_ms(),
             // A request has two points of failure, each with half of this chance. So 200 fails every request.
@@ -680,6 +799,7 @@ impl Injector<'_> {
             lie_percent: pick(&[0, 0, 30]),
             refuses_deletions: fastrand::u8(..5) == 0,
         };
+        let mood = next_required().map_or(drawn, StoreFault::mood);
         note(format_args!("the store has {mood:?}"));
         self.world.bucket.set_mood(mood);
     }

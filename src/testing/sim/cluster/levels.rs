@@ -42,9 +42,10 @@ pub fn prepare(world: &mut World, workloads: &[Box<dyn Workload>]) {
     }
 }
 
-/// Makes one attempt to raise some features, each by one level, by several, or to its newest.
-pub fn raise_some(world: &World) {
-    let image = world.metadata();
+/// Makes one attempt to raise some features, each by one level, by several, or to its newest. Returns
+/// true if they rise.
+pub async fn raise_some(mut admin: Client) -> bool {
+    let image = admin.invariants.borrow().metadata.clone();
     let allows_elr = image.features.metadata_version_or_minimum().is_elr_supported();
     let mut levels = newest_levels_not_reached(&image);
     levels.retain(|(name, _)| match *name {
@@ -56,9 +57,7 @@ pub fn raise_some(world: &World) {
         let next = image.features.level(name) + 1;
         *level = pick(&[next, fastrand::i16(next..=*level), *level]);
     }
-    if !levels.is_empty() {
-        world.spawn(async move |mut admin| request(&mut admin, &levels).await);
-    }
+    !levels.is_empty() && request(&mut admin, &levels).await
 }
 
 /// Returns when the committed metadata has the newest level of each feature.
@@ -88,7 +87,7 @@ fn newest_levels_not_reached(image: &MetadataImage) -> Vec<Level> {
 }
 
 /// A refusal is no failure: a controller may be yet to register, or another request may have gone further.
-async fn request(admin: &mut Client, levels: &[Level]) {
+async fn request(admin: &mut Client, levels: &[Level]) -> bool {
     note(format_args!("the features are to rise to {levels:?}"));
     let updates = levels.iter().map(|(name, level)| {
         FeatureUpdateKey::default()
@@ -98,12 +97,14 @@ async fn request(admin: &mut Client, levels: &[Level]) {
     });
     let request = UpdateFeaturesRequest::default().with_feature_updates(updates.collect());
     let id = pick(&admin.setup.brokers);
-    if let Ok(response) = admin.send_to(id, 1, request).await
-        && response.error_code != 0
-    {
+    let Ok(response) = admin.send_to(id, 1, request).await else {
+        return false;
+    };
+    if response.error_code != 0 {
         note(format_args!(
             "the features do not rise: {:?}",
             response.error_message
         ));
     }
+    response.error_code == 0
 }

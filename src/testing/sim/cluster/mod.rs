@@ -53,23 +53,61 @@ mod world;
 use std::time::Duration;
 
 use super::isolation::Isolated;
-use bucket::Mood;
+use crate::kinds::{Kind, is_required, require, require_share};
+use bucket::{Mood, StoreFault};
+use faults::Fault;
 use invariants::{progress, tiers};
 use kavka_io::switches::{Rule, switch_off};
 use kavka_protocol::internal_topics::is_internal;
 use kavka_test_support::seeds::run_seeds;
 use setup::{Hazard, Setup, pick, shuffled};
 use workloads::admin::Topic;
-use workloads::{Activities, Workload};
+use workloads::{Activities, Workload, WorkloadKind};
 use world::World;
 
+const FIRST_SEEDS: u64 = 3;
+const FIRST_SEEDS_WITH_TIERS: u64 = 2;
+/// The runs with tiered storage, with an operator and with healers require each form of these.
+const FAULTS_OF_OTHER_RUNS: [Fault; 3] = [Fault::BadStore, Fault::Hazard, Fault::Event];
+
 /// `Isolated` has already seeded `fastrand`, from which the run draws its choices.
-fn simulate(_seed: u64) {
-    run(Setup::random_at_any_level(), workloads::choose);
+fn simulate(seed: u64) {
+    let setup = match seed < FIRST_SEEDS {
+        true => require_faults_and_workloads(seed),
+        false => Setup::random_at_any_level(),
+    };
+    run(setup, workloads::choose);
 }
 
-fn simulate_with_tiers(_seed: u64) {
-    run(Setup::random_with_tiers(), workloads::choose);
+/// Returns a setup in which all faults of the seed's share can strike.
+fn require_faults_and_workloads(seed: u64) -> Setup {
+    require_share(seed, FIRST_SEEDS, &FAULTS_OF_OTHER_RUNS);
+    require_share::<WorkloadKind>(seed, FIRST_SEEDS, &[]);
+    if is_required(Fault::DeletedRecords) || is_required(Fault::FlippedBit) {
+        require(WorkloadKind::Plain);
+    }
+    if is_required(Fault::PowerLossAfterRoll) {
+        require(WorkloadKind::Compacted);
+    }
+    Setup {
+        brokers: vec![1, 2, 3, 4],
+        replicas: 3,
+        min_isr: 2,
+        has_unclean_elections: false,
+        segment_bytes: 1000,
+        log_dir_count: 2,
+        ..match is_required(Fault::Raise) {
+            true => Setup::random_at_level(21),
+            false => Setup::random(),
+        }
+    }
+}
+
+fn simulate_with_tiers(seed: u64) {
+    require_share::<StoreFault>(seed, FIRST_SEEDS_WITH_TIERS, &[]);
+    let mut setup = Setup::random_with_tiers();
+    setup.tiers.as_mut().unwrap().has_retention |= is_required(StoreFault::RefusedDeletion);
+    run(setup, workloads::choose);
 }
 
 fn simulate_fetch_sessions(_seed: u64) {
@@ -90,6 +128,7 @@ fn simulate_with_administrator(_seed: u64) {
 
 /// Of four seeds in a row, two have a hazard.
 fn simulate_with_operator(seed: u64) {
+    require_share::<Hazard>(seed, Hazard::ALL.len() as u64, &[]);
     let setup = match seed % 4 {
         0 => Setup::random_with_hazard(Hazard::LostMarker),
         1 => Setup::random_with_hazard(Hazard::DamagedOnlyCopy),
@@ -198,7 +237,8 @@ fn delete_topics_and_their_objects(world: &mut World, mut topics: Vec<Topic>) {
 #[test]
 fn cluster_keeps_its_invariants_and_recovers() {
     let simulation = Isolated::new(simulate);
-    run_seeds(18, |seed| simulation.expect_success(seed));
+    let kinds = [Fault::names_but(&FAULTS_OF_OTHER_RUNS), WorkloadKind::names()].concat();
+    simulation.expect_every_kind(18, FIRST_SEEDS, &kinds);
 }
 
 #[test]
@@ -210,7 +250,7 @@ fn administered_cluster_follows_its_settings() {
 #[test]
 fn tiered_cluster_keeps_each_record_in_some_tier() {
     let simulation = Isolated::new(simulate_with_tiers);
-    run_seeds(10, |seed| simulation.expect_success(seed));
+    simulation.expect_every_kind(10, FIRST_SEEDS_WITH_TIERS, &StoreFault::names());
 }
 
 #[test]
@@ -222,7 +262,7 @@ fn fetch_sessions_deliver_each_committed_record() {
 #[test]
 fn advice_costs_no_record() {
     let simulation = Isolated::new(simulate_with_operator);
-    run_seeds(8, |seed| simulation.expect_success(seed));
+    simulation.expect_every_kind(8, Hazard::ALL.len() as u64, &Hazard::names());
 }
 
 /// Tries the seeds of one hazard, which begin at `first_seed`, until one shows the harm.
@@ -285,7 +325,7 @@ fn roll_in_a_task_fails_the_run() {
 #[test]
 fn same_seed_gives_the_same_run() {
     let simulation = Isolated::new(simulate);
-    for seed in 1..3 {
+    for seed in FIRST_SEEDS - 1..=FIRST_SEEDS {
         assert_eq!(simulation.run(seed), simulation.run(seed));
     }
     let simulation = Isolated::new(simulate_with_tiers);

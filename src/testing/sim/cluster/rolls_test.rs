@@ -57,7 +57,8 @@ async fn produce_busily(mut client: Client, activity: &Activity, name: TopicPart
     }
 }
 
-/// Four seeds in a row have each combination of `acks` and `min.insync.replicas`.
+/// Four seeds in a row have each combination of `acks` and `min.insync.replicas`. The first two have each
+/// value of both.
 fn roll(seed: u64) {
     // A trace of the run has its own subscriber, and shows the errors.
     let _ = tracing::subscriber::set_global_default(tracing_subscriber::registry().with(NoErrors));
@@ -65,7 +66,7 @@ fn roll(seed: u64) {
     let mut world = World::start(Setup {
         voters: pick(&[&[1, 2, 3][..], &[5]]).to_vec(),
         replicas: pick(&[2, 3, 3]),
-        min_isr: if seed & 2 == 0 { 1 } else { 2 },
+        min_isr: if matches!(seed % 4, 1 | 2) { 2 } else { 1 },
         has_unclean_elections: false,
         segment_bytes: 100_000,
         ..Setup::random()

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::timings::Timings;
+use crate::kinds::kinds;
 use kavka_concepts::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
 use kavka_concepts::metadata_version::MetadataVersion;
 use kavka_config::KafkaConfig;
@@ -165,13 +166,14 @@ pub struct Setup {
     pub looks_up_schemas: bool,
 }
 
-/// A fault from which a cluster does not recover by itself, so that only runs with an operator have it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Hazard {
-    /// All replicas lose the marker of a transaction, and keep its records.
-    LostMarker,
-    /// A bit flips in the only replica. If the topic is tiered, the store has that segment.
-    DamagedOnlyCopy,
+kinds! {
+    /// A fault from which a cluster does not recover by itself, so that only runs with an operator have it.
+    pub enum Hazard {
+        /// All replicas lose the marker of a transaction, and keep its records.
+        LostMarker,
+        /// A bit flips in the only replica. If the topic is tiered, the store has that segment.
+        DamagedOnlyCopy,
+    }
 }
 
 impl Setup {

@@ -2,6 +2,7 @@
 //!
 //! Only one node is damaged at a time. The next fault waits until that node has restarted and may vote again.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
@@ -10,12 +11,27 @@ use super::faults::{any_node, inject_fault, restart_within, start_quorum};
 use super::invariants::progress;
 use super::quorum::{QuorumShape, SimQuorum};
 use super::replica::SimReplica;
+use crate::kinds::{Kind, kinds};
 use kavka_io::disk::{Disk, OpenMode};
 use kavka_raft::PlantedBug;
 use kavka_record::Batches;
 
 const ACTIONS: usize = 80;
 const BLOCK_BYTES: usize = 128;
+
+kinds! {
+    pub enum Damage {
+        EmptyDisk,
+        Removal,
+        Cut,
+        ZeroedBlock,
+        ForeignBlock,
+        ReadError,
+        /// The bit is in a batch's offset or epoch, which no CRC covers.
+        FlippedUnguardedBit,
+        FlippedBit,
+    }
+}
 
 pub fn files_of(replica: &SimReplica, suffix: &str) -> Vec<PathBuf> {
     let names = replica.disk.list(&SimReplica::metadata_dir()).unwrap();
@@ -39,7 +55,8 @@ pub fn batch_positions(replica: &SimReplica, path: &Path) -> Vec<usize> {
     sizes.map(start_of).collect()
 }
 
-fn damage_a_file(replica: &SimReplica, random: &mut Rng) -> String {
+/// Returns what was done and where, if there was something to damage.
+fn damage_a_file(replica: &SimReplica, random: &mut Rng) -> Option<(Damage, String)> {
     let suffix = [
         "",
         ".log",
@@ -48,9 +65,7 @@ fn damage_a_file(replica: &SimReplica, random: &mut Rng) -> String {
         "quorum-state",
         "epoch-checkpoint",
     ][random.usize(..6)];
-    let Some(path) = random.choice(files_of(replica, suffix)) else {
-        return "nothing".to_owned();
-    };
+    let path = random.choice(files_of(replica, suffix))?;
     let disk = &replica.disk;
     let length = disk.read(&path).unwrap().len();
     let batch = random.choice(batch_positions(replica, &path));
@@ -60,22 +75,32 @@ fn damage_a_file(replica: &SimReplica, random: &mut Rng) -> String {
         block.resize(BLOCK_BYTES.min(length - position), 0);
         file.write_all_at(&block, position as u64)
     };
-    let done = match (kind, batch) {
-        (0, _) => disk.remove_file(&path),
-        _ if length == 0 => Ok(()),
-        (1, _) => file.set_len(batch.unwrap_or(position) as u64),
-        (2, _) => overwrite(Vec::new()),
-        (3, _) => overwrite(disk.read(&random.choice(files_of(replica, "")).unwrap()).unwrap()),
-        (8, _) => disk.make_unreadable(&path, position..position + BLOCK_BYTES),
-        // No CRC covers these two, the last bytes of a batch's offset and of its epoch.
+    let (damage, done) = match (kind, batch) {
+        (0, _) => (Damage::Removal, disk.remove_file(&path)),
+        _ if length == 0 => return None,
+        (1, _) => (Damage::Cut, file.set_len(batch.unwrap_or(position) as u64)),
+        (2, _) => (Damage::ZeroedBlock, overwrite(Vec::new())),
+        (3, _) => {
+            let other = random.choice(files_of(replica, "")).unwrap();
+            (Damage::ForeignBlock, overwrite(disk.read(&other).unwrap()))
+        }
+        (8, _) => (
+            Damage::ReadError,
+            disk.make_unreadable(&path, position..position + BLOCK_BYTES),
+        ),
+        // These are the last bytes of a batch's offset and of its epoch.
         (4..=6, Some(batch)) => {
             let byte = batch + if kind == 4 { 7 } else { 15 };
-            disk.flip_bit(&path, 8 * byte as u64 + random.u64(..3))
+            let bit = 8 * byte as u64 + random.u64(..3);
+            (Damage::FlippedUnguardedBit, disk.flip_bit(&path, bit))
         }
-        _ => disk.flip_bit(&path, 8 * position as u64 + random.u64(..3)),
+        _ => {
+            let bit = 8 * position as u64 + random.u64(..3);
+            (Damage::FlippedBit, disk.flip_bit(&path, bit))
+        }
     };
     done.unwrap();
-    format!("{}, with kind {kind} at {position} or {batch:?}", path.display())
+    Some((damage, format!("{} at {position} or {batch:?}", path.display())))
 }
 
 /// The node keeps its directory id, and may keep the bootstrap checkpoint, as if it were formatted as before.
@@ -99,6 +124,7 @@ fn strike(quorum: &mut SimQuorum, id: i32) {
     if random.u32(..5) == 0 {
         quorum.trace(format_args!("node {id} loses its disk"));
         empty_disk(quorum, id);
+        quorum.struck.insert(Damage::EmptyDisk.name());
         return restart_within(quorum, id, 600);
     }
     let is_stopped = random.bool();
@@ -114,11 +140,14 @@ fn strike(quorum: &mut SimQuorum, id: i32) {
     // Otherwise a power loss would be a second fault of the same files.
     replica.disk.write_back();
     replica.disk.sync_dir(&SimReplica::metadata_dir()).unwrap();
-    quorum.trace(format_args!("the disk of node {id} damages {damaged}"));
+    if let Some((damage, place)) = damaged {
+        quorum.trace(format_args!("the disk of node {id} has {damage:?} in {place}"));
+        quorum.struck.insert(damage.name());
+    }
 }
 
-/// Returns the number of faults of a disk.
-pub fn run(seed: u64, planted_bug: Option<PlantedBug>) -> usize {
+/// Returns the names of the kinds of faults that have struck.
+pub fn run(seed: u64, planted_bug: Option<PlantedBug>) -> BTreeSet<String> {
     let mut random = Rng::with_seed(seed);
     let shape = QuorumShape {
         voters: [3, 3, 3, 5][random.usize(..4)],
@@ -126,7 +155,7 @@ pub fn run(seed: u64, planted_bug: Option<PlantedBug>) -> usize {
         is_static: random.bool(),
     };
     let quorum = &mut start_quorum(&mut random, shape, planted_bug);
-    let (mut last_victim, mut strikes, mut is_founded) = (None, 0, false);
+    let (mut last_victim, mut is_founded) = (None, false);
     for _ in 0..ACTIONS {
         quorum.run_for(random.i64(0..200));
         let has_records = |id| quorum.process(id).is_some_and(|it| it.applied.end.offset > 0);
@@ -151,7 +180,6 @@ pub fn run(seed: u64, planted_bug: Option<PlantedBug>) -> usize {
                 let has_restarted = |(victim, before)| quorum.replicas[&victim].incarnation > before;
                 if last_victim.is_none_or(has_restarted) {
                     last_victim = Some((id, quorum.replicas[&id].incarnation));
-                    strikes += 1;
                     strike(quorum, id);
                 }
             }
@@ -164,5 +192,5 @@ pub fn run(seed: u64, planted_bug: Option<PlantedBug>) -> usize {
     progress::heal_and_check(quorum);
     let is_whole = |quorum: &SimQuorum| !quorum.replicas.values().any(SimReplica::is_on_probation);
     assert!(quorum.reaches(3000, is_whole), "a probation does not end");
-    strikes
+    std::mem::take(&mut quorum.struck)
 }

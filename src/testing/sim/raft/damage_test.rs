@@ -1,21 +1,24 @@
 //! Voters whose disks are damaged or emptied.
 
-use super::damage::{batch_positions, empty_disk, files_of, run};
+use super::damage::{Damage, batch_positions, empty_disk, files_of, run};
+use super::faults::FIRST_SEEDS;
 use super::invariants::progress::heal_and_check;
 use super::quorum::{QuorumEvent, QuorumShape, SimQuorum};
+use crate::kinds::{Kind, run_seeds_with_kinds};
 use kavka_raft::PlantedBug;
-use kavka_test_support::seeds::{failure_of, run_seeds};
+use kavka_test_support::seeds::failure_of;
 
 #[test]
 fn invariants_hold_while_disks_lie() {
-    run_seeds(100, |seed| _ = run(seed, None));
+    run_seeds_with_kinds(100, FIRST_SEEDS, &Damage::names(), |seed| run(seed, None));
 }
 
 #[test]
 fn runs_notice_a_start_that_trusts_its_files_or_its_vote() {
     for bug in [PlantedBug::FilesAreNotInspected, PlantedBug::NoProbation] {
         let seed = (0..500).find(|seed| failure_of(|| _ = run(*seed, Some(bug))).is_some());
-        assert!(run(seed.expect("no seed finds the planted bug"), None) > 0);
+        let struck = run(seed.expect("no seed finds the planted bug"), None);
+        assert!(Damage::names().iter().any(|name| struck.contains(name)));
     }
 }
 

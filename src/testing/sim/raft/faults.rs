@@ -6,11 +6,39 @@ use fastrand::Rng;
 
 use super::invariants::progress;
 use super::quorum::{Milestone, QuorumEvent, QuorumShape, SimQuorum};
+use crate::kinds::{Kind, kinds};
 use crate::network::LinkFaults;
 use kavka_io::sim_disk::SimOperation;
 use kavka_raft::PlantedBug;
 
 const ACTIONS: usize = 60;
+/// These runs are cheap, so they require no kinds. So many draw even the rarest kind about ten times.
+pub const FIRST_SEEDS: u64 = 40;
+
+kinds! {
+    pub enum Fault {
+        Kill,
+        PowerLoss,
+        Isolation,
+        OutgoingCut,
+        IncomingCut,
+        Pause,
+        Shutdown,
+        Resignation,
+        TornWrite,
+        FullDisk,
+        FailingDisk,
+    }
+}
+
+kinds! {
+    /// The milestones right after which a node may crash.
+    pub enum CrashAfter {
+        Vote,
+        Election,
+        Commit,
+    }
+}
 
 /// The chances, in percent, of a crash right after each kind of milestone.
 #[derive(Clone, Copy)]
@@ -114,6 +142,22 @@ fn do_work(quorum: &mut SimQuorum) {
     }
 }
 
+fn fault_of(roll: u32, amount: u64) -> Fault {
+    match roll {
+        0 => Fault::Kill,
+        1 => Fault::PowerLoss,
+        2 => Fault::Isolation,
+        3 => Fault::OutgoingCut,
+        4 => Fault::IncomingCut,
+        5 => Fault::Pause,
+        6 if amount < 50 => Fault::Shutdown,
+        6 => Fault::Resignation,
+        7 => Fault::TornWrite,
+        8 => Fault::FullDisk,
+        _ => Fault::FailingDisk,
+    }
+}
+
 pub fn inject_fault(quorum: &mut SimQuorum) {
     let other = any_node(quorum);
     // Half of the faults aim at the leader.
@@ -122,30 +166,31 @@ pub fn inject_fault(quorum: &mut SimQuorum) {
         _ => any_node(quorum),
     };
     // `amount` gives a fault its size: its duration, or how many operations of the disk still succeed.
-    let (kind, amount) = (quorum.random.u32(..11), quorum.random.u64(..100));
-    quorum.trace(format_args!("fault {kind} of size {amount} strikes node {id}"));
+    let (roll, amount) = (quorum.random.u32(..11), quorum.random.u64(..100));
+    let fault = fault_of(roll, amount);
+    quorum.trace(format_args!("{fault:?} of size {amount} strikes node {id}"));
     let now_ms = quorum.scheduler.now_ms();
     let replica = quorum.replica(id);
     let Some(process) = &mut replica.process else {
         // A node that is down is started instead.
         return restart_within(quorum, id, 1);
     };
-    match kind {
-        0 => quorum.kill(id),
-        1 => quorum.cut_power(id),
-        2 => quorum.isolate(id),
-        3 => quorum.network.cut(id, other),
-        4 => quorum.network.cut(other, id),
+    match fault {
+        Fault::Kill => quorum.kill(id),
+        Fault::PowerLoss => quorum.cut_power(id),
+        Fault::Isolation => quorum.isolate(id),
+        Fault::OutgoingCut => quorum.network.cut(id, other),
+        Fault::IncomingCut => quorum.network.cut(other, id),
         // The process freezes for up to 1.5 s.
-        5 => {
+        Fault::Pause => {
             process.paused_until_ms = now_ms + 15 * amount as i64;
             // This cancels the next run of its driver. `wake` below plans one for the end of the pause.
             process.next_turn_ms = i64::MAX;
         }
-        6 if amount < 50 => process.client.shutdown(),
-        6 => process.client.resign(process.client.leader_and_epoch().epoch),
+        Fault::Shutdown => process.client.shutdown(),
+        Fault::Resignation => process.client.resign(process.client.leader_and_epoch().epoch),
         // One of the next three writes fails after `amount` percent of its bytes.
-        7 => {
+        Fault::TornWrite => {
             // Only with this flag may raft end with an error.
             replica.is_disk_doomed = true;
             replica
@@ -153,7 +198,7 @@ pub fn inject_fault(quorum: &mut SimQuorum) {
                 .tear_write(amount % 3, amount as usize, ErrorKind::Other);
         }
         // The disk is full for up to 1.5 s, which the node must survive.
-        8 => {
+        Fault::FullDisk => {
             replica
                 .disk
                 .fail_from(SimOperation::Write, amount % 4, ErrorKind::StorageFull);
@@ -162,13 +207,14 @@ pub fn inject_fault(quorum: &mut SimQuorum) {
                 .after(15 * amount as i64, QuorumEvent::MakeRoom(id));
         }
         // The disk fails after some more changes, so the node dies in the middle of its work.
-        _ => {
+        Fault::FailingDisk => {
             replica.is_disk_doomed = true;
             replica
                 .disk
                 .fail_from(SimOperation::AnyChange, amount / 4, ErrorKind::Other);
         }
     }
+    quorum.struck.insert(fault.name());
     quorum.wake(id);
     // The start does nothing if the node runs at that time.
     restart_within(quorum, id, 1500);
@@ -179,14 +225,17 @@ fn strike_after(quorum: &mut SimQuorum, milestone: Milestone, percents: StrikePe
     let roll = quorum.random.u32(..100);
     match milestone {
         Milestone::Voted(id) if roll < percents.voted => {
+            quorum.struck.insert(CrashAfter::Vote.name());
             quorum.cut_power(id);
             restart_within(quorum, id, 5);
         }
         Milestone::Elected(id) if roll < percents.elected => {
+            quorum.struck.insert(CrashAfter::Election.name());
             quorum.kill(id);
             restart_within(quorum, id, 600);
         }
         Milestone::Committed(id) if roll < percents.committed => {
+            quorum.struck.insert(CrashAfter::Commit.name());
             // A third of these strikes cut the power of all nodes.
             let victims = if roll < percents.committed / 3 {
                 quorum.ids()

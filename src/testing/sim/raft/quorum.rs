@@ -2,7 +2,7 @@
 //!
 //! In each turn, a node's raft driver handles what has arrived and the timers that are due.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 
 use fastrand::Rng;
@@ -68,6 +68,8 @@ pub struct SimQuorum {
     pub invariants: RaftInvariants,
     /// The milestones of the last event.
     pub milestones: Vec<Milestone>,
+    /// The names of the kinds of faults that have struck.
+    pub struck: BTreeSet<String>,
     is_traced: bool,
 }
 
@@ -109,6 +111,7 @@ impl SimQuorum {
             random,
             invariants: RaftInvariants::default(),
             milestones: Vec::new(),
+            struck: BTreeSet::new(),
             is_traced: std::env::var_os("KAVKA_SIMULATION_TRACE").is_some(),
         }
     }

@@ -1,10 +1,12 @@
-use super::faults::run;
+use super::faults::{CrashAfter, FIRST_SEEDS, Fault, run};
+use crate::kinds::{Kind, run_seeds_with_kinds};
 use kavka_raft::PlantedBug;
-use kavka_test_support::seeds::{failure_of, run_seeds};
+use kavka_test_support::seeds::failure_of;
 
 #[test]
 fn invariants_hold_under_random_faults() {
-    run_seeds(200, |seed| drop(run(seed, None)));
+    let kinds = [Fault::names(), CrashAfter::names()].concat();
+    run_seeds_with_kinds(200, FIRST_SEEDS, &kinds, |seed| run(seed, None).struck);
 }
 
 #[test]

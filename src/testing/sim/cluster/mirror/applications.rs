@@ -253,35 +253,33 @@ pub async fn delete(admin: &mut Client, topic: Topic) {
     }
 }
 
-pub async fn make_anew(mut admin: Client, _: &Cell<bool>) {
+pub async fn make_anew(mut admin: Client) {
     delete(&mut admin, CHANGING).await;
     create(&mut admin, CHANGING).await;
 }
 
-/// Makes one attempt.
-pub async fn change_retention(mut admin: Client, _: &Cell<bool>) {
+/// Makes one attempt, and returns true if it was accepted.
+pub async fn change_retention(mut admin: Client) -> bool {
     let configs = [("retention.bytes", pick(&RETENTION_BYTES))];
-    let _ = admin
-        .alter_configs(&ConfigResource::topic(TRIMMED.name), &configs)
-        .await;
+    let topic = ConfigResource::topic(TRIMMED.name);
+    admin.alter_configs(&topic, &configs).await.is_ok()
 }
 
-/// Makes one attempt, if the site has the topic.
-pub async fn delete_records(mut admin: Client, topic: Topic) {
-    if partition_count(&admin, topic) > 0 {
-        admin.delete_records(topic.partition(0)).await;
-    }
+/// Makes one attempt, if the site has the topic. Returns true if it was accepted.
+pub async fn delete_records(mut admin: Client, topic: Topic) -> bool {
+    partition_count(&admin, topic) > 0 && !admin.delete_records(topic.partition(0)).await.is_error()
 }
 
-/// Makes one attempt.
-pub async fn add_partition(mut admin: Client, _: &Cell<bool>) {
+/// Makes one attempt, and returns true if it was accepted.
+pub async fn add_partition(mut admin: Client) -> bool {
     note("a partition is added");
     let topic = CreatePartitionsTopic::default()
         .with_name(topic_of(&CHANGING.partition(0)))
         .with_count(partition_count(&admin, CHANGING) + 1)
         .with_assignments(None);
     let request = CreatePartitionsRequest::default().with_topics(vec![topic]);
-    let _ = admin
+    let response = admin
         .send_to(pick(&admin.setup.brokers), 3, request.with_timeout_ms(500))
         .await;
+    response.is_ok_and(|it| it.results[0].error_code == 0)
 }

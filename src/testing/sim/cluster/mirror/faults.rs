@@ -2,6 +2,7 @@
 //! mirror has that topic synced.
 
 use super::super::setup::{pick, shuffled};
+use super::super::workloads::client::Client;
 use super::super::workloads::producers::COMPACTED;
 use super::super::workloads::transactions::INPUT;
 use super::applications::{OUTPUT, TRIMMED, add_partition, change_retention, delete_records, make_anew};
@@ -9,26 +10,48 @@ use super::rights::lift_denials;
 use super::silence::Ends;
 use super::sites::{Link, SiteId, Sites};
 use crate::isolation::{note, now_ms};
+use crate::kinds::{
+    Kind, OVERTIME_MS, is_required, kinds, next_required, note_struck, pick_kind, require_share,
+};
 use kavka_cluster_client::mirror_state::Phase;
 use kavka_io::sim_network::{Delays, HostId};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fault {
-    Copier,
-    SecondCopier,
-    Broker,
-    PowerLoss,
-    /// One broker returns just when the other dies, so it leads if unclean elections are allowed.
-    Relay,
-    SlowNetwork,
-    DeletedRecords,
-    AddedPartition,
-    NewTopic,
-    ChangedRetention,
-    /// The operator deletes records of a copy, or gives it a retention.
-    TrimmedCopy,
-    Denial,
-    Silence,
+kinds! {
+    pub enum Fault {
+        Copier,
+        SecondCopier,
+        Broker,
+        PowerLoss,
+        /// One broker returns just when the other dies, so it leads if unclean elections are allowed.
+        Relay,
+        SlowNetwork,
+        DeletedRecords,
+        AddedPartition,
+        NewTopic,
+        ChangedRetention,
+        /// The operator deletes records of a copy, or gives it a retention.
+        TrimmedCopy,
+        Denial,
+        Silence,
+    }
+}
+
+kinds! {
+    /// What strikes a copier, a recorder or a command.
+    enum ProgramFault {
+        Pause,
+        Cut,
+        Kill,
+    }
+}
+
+kinds! {
+    enum BrokerFault {
+        Kill,
+        Stop,
+        Pause,
+        Cut,
+    }
 }
 
 /// Each fault with its weight.
@@ -73,7 +96,42 @@ pub fn choose_kinds() -> Vec<Fault> {
     kinds.flat_map(|(fault, weight)| vec![fault; weight]).collect()
 }
 
+/// Requires this seed's share of the faults and of their forms. A backup has no copy to trim, so that fault
+/// is left to the caller.
+pub fn require_faults(seed: u64, first_seeds: u64) {
+    require_share(seed, first_seeds, &[Fault::TrimmedCopy]);
+    require_share::<ProgramFault>(seed, first_seeds, &[]);
+    require_share::<BrokerFault>(seed, first_seeds, &[]);
+}
+
+/// The kinds that `require_faults` shares.
+pub fn names_of_faults() -> Vec<String> {
+    [
+        Fault::names_but(&[Fault::TrimmedCopy]),
+        ProgramFault::names(),
+        BrokerFault::names(),
+    ]
+    .concat()
+}
+
+pub fn are_two_brokers_required() -> bool {
+    is_required(Fault::Relay) || is_required(BrokerFault::Cut)
+}
+
 impl Sites {
+    /// Tries the faults that the run requires until they have struck.
+    pub fn inject_required_faults(&mut self) {
+        let deadline_ms = now_ms() + OVERTIME_MS;
+        while now_ms() < deadline_ms
+            && let Some(fault) = next_required::<Fault>()
+                .or(next_required::<ProgramFault>().map(|_| Fault::Copier))
+                .or(next_required::<BrokerFault>().map(|_| Fault::Broker))
+        {
+            self.strike(fault);
+            self.run_for(fastrand::i64(1..400));
+        }
+    }
+
     pub fn inject(&mut self) {
         let now_ms = now_ms();
         while let Some(index) = self.faults.sequels.iter().position(|(at_ms, _)| *at_ms <= now_ms) {
@@ -145,24 +203,19 @@ impl Sites {
 
     fn strike(&mut self, fault: Fault) {
         let (link, site) = (pick(&self.links), fastrand::usize(..self.worlds.len()));
-        let (brokers, active) = (
-            shuffled(&self.worlds[site].setup.brokers),
-            &self.worlds[self.active],
-        );
+        let brokers = shuffled(&self.worlds[site].setup.brokers);
         match fault {
             Fault::Copier => {
                 let mut hosts = shuffled(&link.copier_hosts()).into_iter();
                 if let Some(host) = hosts.find(|it| self.programs.contains_key(it)) {
+                    note_struck(fault);
                     // The longest absence lets tombstones expire.
                     self.strike_program(link, host, pick(&[10, 10, 500, 1700]) + fastrand::i64(0..400));
                 }
             }
-            Fault::SecondCopier if self.recorders.is_some() => self.start_recorder(),
-            Fault::SecondCopier => {
-                self.disturb(0);
-                self.start_copier(link);
-            }
+            Fault::SecondCopier => self.start_second_copier(link),
             Fault::Relay if brokers.len() > 1 => {
+                note_struck(fault);
                 let duration_ms = fastrand::i64(200..1000);
                 self.worlds[site].stop(brokers[0]);
                 self.restart(site, brokers[0], duration_ms);
@@ -170,12 +223,14 @@ impl Sites {
             }
             Fault::Broker | Fault::Relay => self.strike_broker(site, brokers[0]),
             Fault::PowerLoss => {
+                note_struck(fault);
                 for id in &brokers[..fastrand::usize(1..=brokers.len())] {
                     self.worlds[site].cut_power(*id);
                     self.restart(site, *id, fastrand::i64(10..300));
                 }
             }
             Fault::SlowNetwork => {
+                note_struck(fault);
                 let delays = Delays {
                     jitter_ms: pick(&[3, 10]),
                     late_per_mille: pick(&[0, 0, 5]),
@@ -186,16 +241,20 @@ impl Sites {
                 // A late packet takes up to 2500 ms.
                 self.disturb(if delays.late_per_mille > 0 { 3300 } else { 0 });
             }
-            Fault::DeletedRecords => self.applications.spawn(active, async |admin, _| {
-                delete_records(admin, pick(&[TRIMMED, TRIMMED, INPUT])).await;
+            Fault::DeletedRecords => self.ask(fault, self.active, async |admin| {
+                delete_records(admin, pick(&[TRIMMED, TRIMMED, INPUT])).await
             }),
-            Fault::AddedPartition => self.applications.spawn(active, add_partition),
-            Fault::NewTopic => self.applications.spawn(active, make_anew),
-            Fault::ChangedRetention => self.applications.spawn(active, change_retention),
+            Fault::AddedPartition => self.ask(fault, self.active, add_partition),
+            Fault::NewTopic => self.ask(fault, self.active, async |admin| {
+                make_anew(admin).await;
+                true
+            }),
+            Fault::ChangedRetention => self.ask(fault, self.active, change_retention),
             Fault::TrimmedCopy => self.trim_copy(link),
             Fault::Denial if self.recorders.is_some() => self.deny(Link { to: site, ..link }, site),
             Fault::Denial => self.deny(link, pick(&[link.from, link.from, link.to])),
             Fault::Silence => {
+                note_struck(fault);
                 let (topic, ends) = (
                     pick(&[COMPACTED, COMPACTED, OUTPUT]),
                     pick(&[Ends::True, Ends::True, Ends::Unknown]),
@@ -205,8 +264,30 @@ impl Sites {
         }
     }
 
+    /// An operator of `site` makes one attempt, which returns true if the cluster has accepted it.
+    fn ask(&self, fault: Fault, site: SiteId, attempt: impl AsyncFnOnce(Client) -> bool + 'static) {
+        self.applications
+            .spawn(&self.worlds[site], async move |admin, _| {
+                if attempt(admin).await {
+                    note_struck(fault);
+                }
+            });
+    }
+
+    fn start_second_copier(&mut self, link: Link) {
+        if self.recorders.is_some() {
+            self.start_recorder();
+        } else {
+            self.disturb(0);
+            self.start_copier(link);
+        }
+        if link.copier_hosts().iter().all(|it| !self.has_ended(*it)) {
+            note_struck(Fault::SecondCopier);
+        }
+    }
+
     fn trim_copy(&mut self, link: Link) {
-        let (topic, world) = (pick(&[TRIMMED, TRIMMED, INPUT]), &self.worlds[link.to]);
+        let topic = pick(&[TRIMMED, TRIMMED, INPUT]);
         if self.is_copying(link.to, topic.name) {
             note(format_args!(
                 "the copy of {} at site {} is trimmed",
@@ -214,10 +295,10 @@ impl Sites {
             ));
             self.judge.sites[link.to].trimmed.insert(topic.name);
             match topic.name == TRIMMED.name && fastrand::bool() {
-                true => self.applications.spawn(world, change_retention),
-                false => self
-                    .applications
-                    .spawn(world, async move |admin, _| delete_records(admin, topic).await),
+                true => self.ask(Fault::TrimmedCopy, link.to, change_retention),
+                false => self.ask(Fault::TrimmedCopy, link.to, async move |admin| {
+                    delete_records(admin, topic).await
+                }),
             }
         }
     }
@@ -227,17 +308,20 @@ impl Sites {
         let Some((guest, _)) = self.programs.get_mut(&host) else {
             return;
         };
-        match fastrand::u8(..4) {
-            0 => {
+        use ProgramFault::{Cut, Kill, Pause};
+        let form = pick_kind(&[Pause, Cut, Kill, Kill]);
+        note_struck(form);
+        match form {
+            Pause => {
                 note(format_args!("program {host} is paused for {duration_ms} ms"));
                 guest.paused_until_ms = end_ms;
             }
-            1 => {
+            Cut => {
                 let mut brokers = shuffled(&self.worlds[pick(&[link.from, link.to])].setup.brokers);
                 brokers.truncate(pick(&[1, 2]));
                 self.cut(host, &brokers, duration_ms);
             }
-            _ => {
+            Kill => {
                 note(format_args!("program {host} is killed"));
                 self.end_program(host);
                 self.faults.no_start_until_ms = end_ms;
@@ -250,15 +334,21 @@ impl Sites {
         let duration_ms = pick(&[10, 10, 1000]) + fastrand::i64(0..400);
         self.disturb(duration_ms);
         let nodes = self.worlds[site].setup.nodes();
-        match fastrand::u8(..if nodes.len() > 1 { 5 } else { 3 }) {
-            0 => self.kill_broker(site, id, duration_ms),
-            1 => {
+        use BrokerFault::{Cut, Kill, Pause, Stop};
+        let form = pick_kind(&[Kill, Stop, Pause, Cut, Cut][..if nodes.len() > 1 { 5 } else { 3 }]);
+        if self.worlds[site].node(id).is_some() && (form != Cut || nodes.len() > 1) {
+            note_struck(Fault::Broker);
+            note_struck(form);
+        }
+        match form {
+            Kill => self.kill_broker(site, id, duration_ms),
+            Stop => {
                 self.worlds[site].stop(id);
                 self.restart(site, id, duration_ms);
             }
-            2 => self.worlds[site].pause(id, duration_ms),
+            Pause => self.worlds[site].pause(id, duration_ms),
             // The mirror still reaches it, and takes it for the leader after it was deposed.
-            _ => self.cut(id, &nodes, duration_ms),
+            Cut => self.cut(id, &nodes, duration_ms),
         }
     }
 

@@ -45,16 +45,31 @@ mod verdicts;
 use super::setup::pick;
 use super::workloads::producers::COMPACTED;
 use crate::isolation::{Isolated, now_ms};
+use crate::kinds::{Kind, kinds, note_struck, require};
 use applications::CHANGING;
 use faults::Fault;
 use kavka_io::switches::{Rule, switch_off};
-use kavka_test_support::seeds::run_seeds;
 use silence::Ends;
 use sites::{Link, Sites};
 
 const FORTH: Link = Link { from: 0, to: 1 };
 const ONWARD: Link = Link { from: 1, to: 2 };
 const BACK: Link = Link { from: 1, to: 0 };
+
+kinds! {
+    /// Seeds in a row have these in turn.
+    enum Variant {
+        Plain,
+        Rollback,
+        Drill,
+        /// A group moves before the promotion.
+        EarlyMove,
+        MirrorOfMirror,
+        WayBack,
+    }
+}
+
+const FIRST_SEEDS: u64 = Variant::ALL.len() as u64;
 
 /// Starts the applications and the mirrors. In some runs the first copy finds logs that are already cleaned.
 fn begin(links: &[Link], faults: Vec<Fault>) -> Sites {
@@ -71,13 +86,18 @@ fn strike_for(sites: &mut Sites, duration_ms: i64) {
     sites.run_for(duration_ms);
 }
 
-/// Of six seeds in a row, one each has a rollback, a drill, a group that moves early, a mirror of a mirror,
-/// and the way back.
-fn simulate(seed: u64) {
-    let (goes_on, goes_back) = (seed % 6 == 4, seed % 6 == 5);
-    let links: &[Link] = if goes_on { &[FORTH, ONWARD] } else { &[FORTH] };
+/// Also requires the seed's share of the faults, if it is one of the first.
+fn choose_faults(seed: u64, variant: Variant) -> Vec<Fault> {
+    if seed == 0 {
+        // This comes first, because other faults can stop the copy.
+        require(Fault::TrimmedCopy);
+    }
+    // The early move, whose seed is odd, needs a copy that no fault has stopped.
+    if seed.is_multiple_of(2) {
+        faults::require_faults(seed / 2, FIRST_SEEDS.div_ceil(2));
+    }
     let mut kinds = faults::choose_kinds();
-    if seed % 12 == 3 {
+    if variant == Variant::EarlyMove && (seed / FIRST_SEEDS).is_multiple_of(2) {
         // These stop topics so often that few groups would move, and then meet a planned promotion.
         kinds.retain(|it| {
             !matches!(
@@ -86,21 +106,38 @@ fn simulate(seed: u64) {
             )
         });
     }
-    let mut sites = begin(links, kinds);
+    kinds
+}
+
+fn simulate(seed: u64) {
+    let variant = Variant::ALL[(seed % FIRST_SEEDS) as usize];
+    let (goes_on, goes_back) = (variant == Variant::MirrorOfMirror, variant == Variant::WayBack);
+    let links: &[Link] = if goes_on { &[FORTH, ONWARD] } else { &[FORTH] };
+    let mut sites = begin(links, choose_faults(seed, variant));
     let (end_ms, mut moved) = (
         now_ms() + fastrand::i64(0..if goes_back { 1500 } else { 4000 }),
         None,
     );
-    if seed % 6 == 1 {
-        sites.roll_back(FORTH);
+    match variant {
+        Variant::Rollback => sites.roll_back(FORTH),
+        // Amid faults `verify` may fail, and then no group moves.
+        Variant::EarlyMove if seed < FIRST_SEEDS => {
+            sites.run_for(700);
+            moved = sites.move_group_early(FORTH);
+        }
+        _ => {}
     }
+    sites.inject_required_faults();
     sites.faults.end_ms = end_ms;
     sites.run_for(fastrand::i64(0..=(end_ms - now_ms()).max(0)));
-    match seed % 6 {
-        2 => sites.hold_drill(FORTH),
-        3 => moved = sites.move_group_early(FORTH),
+    match variant {
+        Variant::Drill => sites.hold_drill(FORTH),
+        Variant::EarlyMove if moved.is_none() => moved = sites.move_group_early(FORTH),
         _ if fastrand::bool() => drop(sites.verify(FORTH)),
         _ => {}
+    }
+    if variant != Variant::EarlyMove || moved.is_some() {
+        note_struck(variant);
     }
     sites.run_for(end_ms - now_ms());
     let settles = fastrand::u8(..3) == 0;
@@ -156,7 +193,13 @@ fn go_back(sites: &mut Sites) {
 #[test]
 fn mirror_keeps_a_prefix_of_its_source() {
     let simulation = Isolated::new(simulate);
-    run_seeds(6, |seed| simulation.expect_success(seed));
+    let kinds = [
+        Variant::names(),
+        faults::names_of_faults(),
+        vec![Fault::TrimmedCopy.name()],
+    ]
+    .concat();
+    simulation.expect_every_kind(FIRST_SEEDS, FIRST_SEEDS, &kinds);
 }
 
 /// `accident` is staged so that one of the first seeds shows the harm.

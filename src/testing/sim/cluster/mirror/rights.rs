@@ -6,8 +6,10 @@ use super::super::workloads::client::{Client, pause, text};
 use super::super::workloads::producers::COMPACTED;
 use super::super::workloads::transactions::INPUT;
 use super::applications::{GROUPS, OUTPUT, TRIMMED};
+use super::faults::Fault;
 use super::sites::{Link, SiteId, Sites};
 use crate::isolation::note;
+use crate::kinds::note_struck;
 use kavka_io::sim_network::SimHost;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::messages::create_acls_request::AclCreation;
@@ -163,7 +165,10 @@ impl Sites {
         self.disturb(duration_ms as i64);
         self.worlds[site].spawn(async move |mut admin| {
             let request = CreateAclsRequest::default().with_creations(acls);
-            let _ = admin.send_to(pick(&admin.setup.brokers), 3, request).await;
+            let response = admin.send_to(pick(&admin.setup.brokers), 3, request).await;
+            if response.is_ok_and(|it| it.results.iter().all(|it| it.error_code == 0)) {
+                note_struck(Fault::Denial);
+            }
             pause(duration_ms..duration_ms + 1).await;
             lift_denials(admin).await;
         });

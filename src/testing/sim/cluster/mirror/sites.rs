@@ -21,11 +21,12 @@ use super::super::workloads::transactions::STATE;
 use super::super::world::{CLIENTS, World};
 use super::applications::{Applications, SEGMENT_BYTES, TOPICS, create};
 use super::backup::Recorders;
-use super::faults::{Fault, Faults};
+use super::faults::{Fault, Faults, are_two_brokers_required};
 use super::judge::Judge;
 use super::ledger::Outline;
 use super::output::Output;
 use crate::isolation::{note, now_ms, set_position};
+use crate::kinds::is_required;
 use kavka_cluster_client::Properties;
 use kavka_cluster_client::mirror_state::Phase;
 use kavka_concepts::TopicPartition;
@@ -112,7 +113,10 @@ pub struct Sites {
 
 /// One node, or two brokers with a controller that no fault strikes.
 fn random_setup(site: SiteId) -> Setup {
-    pick(&[one_node, two_brokers])(site)
+    match site == 0 && are_two_brokers_required() {
+        true => two_brokers(site),
+        false => pick(&[one_node, two_brokers])(site),
+    }
 }
 
 pub fn one_node(site: SiteId) -> Setup {
@@ -165,7 +169,7 @@ impl Sites {
     /// Returns when site 0 has its topics.
     pub fn start_with(count: usize, faults: Vec<Fault>, setup_of: fn(SiteId) -> Setup) -> Self {
         let (mut sites, mut settings) = (Self::default(), NODE_SETTINGS.to_vec());
-        if faults.contains(&Fault::Denial) {
+        if faults.contains(&Fault::Denial) || is_required(Fault::Denial) {
             settings.extend(AUTHORIZER_SETTINGS);
         }
         sites.faults.kinds = faults;

@@ -8,7 +8,7 @@ use kavka_history::history::Isolation;
 use super::super::invariants::PartitionInvariants;
 use super::super::log_files::StoredBatch;
 use super::super::workloads::admin::Topic;
-use super::super::workloads::client::{Client, pause};
+use super::super::workloads::client::{Client, NO_RESPONSE, pause};
 use super::super::workloads::cold_reads::keep_searching;
 use super::super::workloads::offsets::OFFSETS;
 use super::super::workloads::producers::{COMPACTED, PLAIN, keep_producing, new_value};
@@ -142,7 +142,7 @@ impl Workload for Audit {
             admin.delete_records(PLAIN.partition(0)).await;
             while activity.goes_on() {
                 pause(300..1200).await;
-                if admin.delete_records(PLAIN.partition(1)).await {
+                if admin.delete_records(PLAIN.partition(1)).await != NO_RESPONSE {
                     activity.count_success();
                 }
             }

@@ -46,7 +46,8 @@ async fn fill(mut client: Client) {
     }
 }
 
-fn make_room(_seed: u64) {
+/// Four seeds in a row have each remedy with and without a restart. The first two have each value of both.
+fn make_room(seed: u64) {
     let settings = [("kavka.metadata.log.reserve.bytes", DEFAULT)];
     let mut run = Run::start(setup_of(&[1, 2, 3]), &settings, Some(DISK_BYTES));
     let world = &mut run.world;
@@ -55,7 +56,7 @@ fn make_room(_seed: u64) {
     for machine in world.machines.values() {
         machine.disk.set_capacity(Some(machine.disk.used()));
     }
-    let (restarts, deletes_topic) = (fastrand::bool(), fastrand::bool());
+    let (restarts, deletes_topic) = (matches!(seed % 4, 1 | 2), seed % 2 == 1);
     note(format_args!(
         "the fault is that all disks are full, restart: {restarts}, deletion: {deletes_topic}"
     ));
@@ -80,5 +81,5 @@ fn make_room(_seed: u64) {
 #[test]
 fn administrator_makes_room_on_full_disks() {
     let simulation = Isolated::new(make_room);
-    run_seeds(1, |seed| simulation.expect_success(seed));
+    run_seeds(2, |seed| simulation.expect_success(seed));
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::super::log_files::StoredBatch;
 use super::super::setup::{DATA_DIR, METADATA_DIR, pick};
+use crate::kinds::{kinds, note_struck, pick_kind};
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::SimDisk;
 
@@ -16,14 +17,15 @@ const TAIL_BYTES: usize = 60;
 /// In a batch, these are the two lowest bytes of the base offset, and the lowest of the leader epoch.
 const UNGUARDED_BYTES: [usize; 3] = [6, 7, 15];
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LieKind {
-    FlippedBit,
-    ZeroedBlock,
-    ForeignBlock,
-    Cut,
-    Removal,
-    ReadError,
+kinds! {
+    pub enum LieKind {
+        FlippedBit,
+        ZeroedBlock,
+        ForeignBlock,
+        Cut,
+        Removal,
+        ReadError,
+    }
 }
 
 pub struct Lie {
@@ -48,7 +50,7 @@ impl fmt::Display for Lie {
 impl Lie {
     pub fn tell(disk: &SimDisk) -> Self {
         use LieKind::{Cut, FlippedBit, ForeignBlock, ReadError, Removal, ZeroedBlock};
-        let kind = pick(&[
+        let kind = pick_kind(&[
             FlippedBit,
             FlippedBit,
             FlippedBit,
@@ -90,6 +92,7 @@ impl Lie {
             ReadError => disk.make_unreadable(&path, block),
         };
         told.unwrap();
+        note_struck(kind);
         Self { kind, path, position }
     }
 

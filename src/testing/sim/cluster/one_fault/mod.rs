@@ -27,13 +27,13 @@ use super::workloads::client::pause;
 use super::workloads::{Activities, Workload, group_members, offsets, producers, transactions};
 use super::world::{CLIENTS, World};
 use crate::isolation::{Isolated, note};
+use crate::kinds::{Kind, is_required, kinds, note_struck, pick_kind, require, require_share};
 use kavka_concepts::meta_properties::META_PROPERTIES_NAME;
 use kavka_controller::test_support::reassignment;
 use kavka_io::disk::Disk;
 use kavka_io::sim_network::{HostId, SimNetwork};
 use kavka_log::FolderKind;
-use kavka_test_support::seeds::run_seeds;
-use lies::Lie;
+use lies::{Lie, LieKind};
 
 const HOUR_MS: i64 = 3_600_000;
 const DISK_BYTES: u64 = 64 << 20;
@@ -53,17 +53,32 @@ const SETTINGS: [(&str, &str); 5] = [
 /// With this, it is a client that meets the damage.
 const RARE_SCRUB: (&str, &str) = ("kavka.log.scrub.interval.ms", "604800000");
 
-/// What the victim does when the fault strikes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Condition {
-    Running,
-    Killed,
-    Stopped,
-    StoppedWithAll,
+kinds! {
+    enum Fault {
+        Lie,
+        ClockAhead,
+        ClockBehind,
+        FullDisk,
+        /// Another program also takes what the node has kept in reserve.
+        FullDiskWithoutReserve,
+    }
+}
+
+/// There is one seed for each kind of lie, and then one for each other fault.
+const FIRST_SEEDS: u64 = (LieKind::ALL.len() + Fault::ALL.len() - 1) as u64;
+
+kinds! {
+    /// What the victim does when the fault strikes.
+    enum Condition {
+        Running,
+        Killed,
+        Stopped,
+        StoppedWithAll,
+    }
 }
 
 fn setup_of(nodes: &[HostId]) -> Setup {
-    Setup {
+    let mut setup = Setup {
         brokers: nodes.to_vec(),
         voters: nodes.to_vec(),
         replicas: nodes.len(),
@@ -72,7 +87,9 @@ fn setup_of(nodes: &[HostId]) -> Setup {
         segment_bytes: pick(&[500, 1000, 2500]),
         log_dir_count: 1,
         ..Setup::random()
-    }
+    };
+    setup.has_elr |= is_required(Condition::StoppedWithAll);
+    setup
 }
 
 /// A cluster with its clients.
@@ -199,6 +216,7 @@ fn while_in<T>(
         Condition::StoppedWithAll => stop(world, &nodes),
     }
     let result = strike(world);
+    note_struck(condition);
     for id in nodes {
         world.restart_after(id, fastrand::i64(0..300));
     }
@@ -210,7 +228,7 @@ fn while_in<T>(
 fn random_condition(setup: &Setup) -> Condition {
     use Condition::{Killed, Running, Stopped, StoppedWithAll};
     let widest = if setup.has_elr { StoppedWithAll } else { Stopped };
-    pick(&[Running, Running, Killed, Stopped, Stopped, widest])
+    pick_kind(&[Running, Running, Killed, Stopped, Stopped, widest])
 }
 
 fn active_controller(world: &World) -> Option<HostId> {
@@ -311,10 +329,11 @@ fn lie(seed: u64) {
     check_sound_nodes(&run.finish(), victim);
 }
 
-fn jump_clock() {
+/// `direction` is 1 or -1.
+fn jump_clock(direction: i64) {
     let mut run = Run::start(setup_of(&[1, 2, 3]), &[], None);
     let (victim, condition) = (pick(&run.world.setup.brokers), random_condition(&run.world.setup));
-    let jump_ms = pick(&[1, 1, -1]) * pick(&[2, 30 * 24, 3650 * 24]) * HOUR_MS;
+    let jump_ms = direction * pick(&[2, 30 * 24, 3650 * 24]) * HOUR_MS;
     let is_lasting = fastrand::bool();
     let offset_ms = run.world.machine(victim).wall_offset_ms.clone();
     if !is_lasting {
@@ -339,12 +358,10 @@ fn jump_clock() {
     check_sound_nodes(&run.finish(), victim);
 }
 
-fn fill_disk() {
+fn fill_disk(loses_reserve: bool) {
     let mut run = Run::start(setup_of(&[1, 2, 3]), &[], Some(DISK_BYTES));
     let (victim, condition) = (pick(&run.world.setup.brokers), random_condition(&run.world.setup));
     let disk = run.world.machine(victim).disk.clone();
-    // Another program may also take what the node has kept in reserve.
-    let loses_reserve = fastrand::bool();
     while_in(condition, &mut run.world, victim, |world| {
         world.machine(victim).may_fail = true;
         disk.set_capacity(Some(if loses_reserve { 1 } else { disk.used() }));
@@ -380,12 +397,35 @@ fn check_sound_nodes(world: &World, victim: HostId) {
     }
 }
 
+fn simulate(seed: u64) {
+    use Fault::{ClockAhead, ClockBehind, FullDisk, FullDiskWithoutReserve};
+    let lie_count = LieKind::ALL.len() as u64;
+    require_share::<LieKind>(seed, lie_count, &[]);
+    require_share::<Condition>(seed, FIRST_SEEDS, &[]);
+    match seed.checked_sub(lie_count) {
+        None => require(Fault::Lie),
+        Some(index) => require_share(index, FIRST_SEEDS - lie_count, &[Fault::Lie]),
+    }
+    let others = [
+        ClockAhead,
+        ClockAhead,
+        ClockBehind,
+        FullDisk,
+        FullDiskWithoutReserve,
+    ];
+    let fault = pick_kind(&[&[Fault::Lie; 12][..], &others].concat());
+    match fault {
+        Fault::Lie => lie(seed),
+        ClockAhead => jump_clock(1),
+        ClockBehind => jump_clock(-1),
+        FullDisk | FullDiskWithoutReserve => fill_disk(fault == FullDiskWithoutReserve),
+    }
+    note_struck(fault);
+}
+
 #[test]
 fn one_fault_harms_nobody() {
-    let simulation = Isolated::new(|seed| match seed % 7 {
-        1 => jump_clock(),
-        2 => fill_disk(),
-        _ => lie(seed),
-    });
-    run_seeds(5, |seed| simulation.expect_success(seed));
+    let simulation = Isolated::new(simulate);
+    let kinds = [Fault::names(), LieKind::names(), Condition::names()].concat();
+    simulation.expect_every_kind(FIRST_SEEDS, FIRST_SEEDS, &kinds);
 }

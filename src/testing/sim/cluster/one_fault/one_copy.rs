@@ -6,20 +6,20 @@ use kavka_history::history::Isolation;
 
 use super::super::invariants::progress;
 use super::super::log_files;
-use super::super::setup::pick;
 use super::super::workloads::offsets::OFFSETS;
 use super::super::workloads::producers::PLAIN;
 use super::super::world::World;
 use super::audit::{DORMANT_GROUP, DORMANT_OFFSET, Expected, audited_partitions};
-use super::lies::{Lie, files_of};
+use super::lies::{Lie, LieKind, files_of};
 use super::{Condition, RARE_SCRUB, Run, setup_of, stop, while_in};
 use crate::isolation::{Isolated, note};
+use crate::kinds::{Kind, pick_kind, require_share};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::TroubleKind;
 use kavka_protocol::ErrorCode;
-use kavka_test_support::seeds::run_seeds;
 
 const NODE: i32 = 1;
+const FIRST_SEEDS: u64 = LieKind::ALL.len() as u64;
 /// After an error, the reader goes on this much later.
 const SKIPPED_OFFSETS: i64 = 8;
 
@@ -53,7 +53,9 @@ fn found_on_disk(world: &World, mut batches: Vec<Bytes>) -> Vec<Bytes> {
     batches
 }
 
-fn lie_to_single_node(_seed: u64) {
+fn lie_to_single_node(seed: u64) {
+    require_share::<LieKind>(seed, FIRST_SEEDS, &[]);
+    require_share(seed, FIRST_SEEDS, &[Condition::StoppedWithAll]);
     let mut world = Run::start(setup_of(&[NODE]), &[RARE_SCRUB], None).finish();
     let mut invariants = world.invariants.borrow_mut();
     let expected =
@@ -67,7 +69,7 @@ fn lie_to_single_node(_seed: u64) {
     invariants.forget_all_topics();
     drop(invariants);
 
-    let condition = pick(&[Condition::Running, Condition::Killed, Condition::Stopped]);
+    let condition = pick_kind(&[Condition::Running, Condition::Killed, Condition::Stopped]);
     let (lie, is_unflushed, savable) = while_in(condition, &mut world, NODE, |world| {
         world.machine(NODE).may_fail = true;
         let disk = &world.machines[&NODE].disk;
@@ -115,5 +117,10 @@ fn lie_to_single_node(_seed: u64) {
 #[test]
 fn one_copy_gives_the_right_answer_or_an_error() {
     let simulation = Isolated::new(lie_to_single_node);
-    run_seeds(2, |seed| simulation.expect_success(seed));
+    let kinds = [
+        LieKind::names(),
+        Condition::names_but(&[Condition::StoppedWithAll]),
+    ]
+    .concat();
+    simulation.expect_every_kind(FIRST_SEEDS, FIRST_SEEDS, &kinds);
 }

@@ -4,12 +4,41 @@ use super::super::setup::pick;
 use super::super::world::World;
 use super::instances::Instances;
 use crate::isolation::{note, now_ms};
+use crate::kinds::{Kind, OVERTIME_MS, kinds, next_required, note_struck, pick_kind};
 use crate::scheduler::Scheduler;
 use kavka_io::sim_network::{Delays, HostId};
 
 const FAULT_PHASE_MS: i64 = 4000;
 /// A fault that is aimed between the making of a batch and its sending waits so long for a batch.
 const DECISION_WAIT_MS: i64 = 400;
+
+kinds! {
+    pub enum InstanceFault {
+        Pause,
+        Cut,
+        Kill,
+        Reset,
+    }
+}
+
+kinds! {
+    pub enum BrokerFault {
+        Kill,
+        Stop,
+        Pause,
+        Cut,
+    }
+}
+
+kinds! {
+    pub enum Fault {
+        SlowNetwork,
+        Broker,
+        Instance,
+        /// An instance is struck between the making of a batch and its sending.
+        Decider,
+    }
+}
 
 /// The end of a fault.
 enum Sequel {
@@ -39,16 +68,28 @@ pub fn inject(world: &mut World, instances: &Instances, hosts: &[HostId]) {
     };
     let (end_ms, strikes_brokers) = (now_ms() + FAULT_PHASE_MS, fastrand::u8(..3) > 0);
     injector.run_for(1);
-    while now_ms() < end_ms {
-        match fastrand::u8(..8) {
-            0 => injector.change_network(),
-            1 | 2 if strikes_brokers => injector.strike_broker(),
-            3 => injector.strike_instance(pick(hosts)),
-            _ => injector.strike_decider(),
+    while now_ms() < end_ms || (required_fault().is_some() && now_ms() < end_ms + OVERTIME_MS) {
+        let fault = required_fault().unwrap_or_else(|| match fastrand::u8(..8) {
+            0 => Fault::SlowNetwork,
+            1 | 2 if strikes_brokers => Fault::Broker,
+            3 => Fault::Instance,
+            _ => Fault::Decider,
+        });
+        match fault {
+            Fault::SlowNetwork => injector.change_network(),
+            Fault::Broker => injector.strike_broker(),
+            Fault::Instance => injector.strike_instance(fault, pick(hosts)),
+            Fault::Decider => injector.strike_decider(),
         }
         injector.run_for(fastrand::i64(50..800));
     }
     injector.heal();
+}
+
+fn required_fault() -> Option<Fault> {
+    next_required::<Fault>()
+        .or(next_required::<InstanceFault>().map(|_| Fault::Decider))
+        .or(next_required::<BrokerFault>().map(|_| Fault::Broker))
 }
 
 impl Injector<'_> {
@@ -90,22 +131,28 @@ impl Injector<'_> {
             self.run_for(1);
             if let Some(host) = self.instances.take_decider() {
                 note(format_args!("instance {host} is about to write"));
-                return self.strike_instance(host);
+                return self.strike_instance(Fault::Decider, host);
             }
         }
     }
 
     /// An instance that has decided on a batch first asks for the metadata, and then sends the batch. The
     /// short runs before a fault aim it at the moment when that batch is under way.
-    fn strike_instance(&mut self, host: HostId) {
-        match fastrand::u8(..7) {
-            0..3 => {
+    fn strike_instance(&mut self, fault: Fault, host: HostId) {
+        use InstanceFault::{Cut, Kill, Pause, Reset};
+        let form = pick_kind(&[Pause, Pause, Pause, Cut, Cut, Kill, Reset]);
+        if self.world.guests[&host].process.is_some() {
+            note_struck(fault);
+            note_struck(form);
+        }
+        match form {
+            Pause => {
                 let duration_ms = self.absence_ms();
                 note(format_args!("instance {host} is paused for {duration_ms} ms"));
                 let guest = self.world.guests.get_mut(&host).unwrap();
                 guest.paused_until_ms = guest.paused_until_ms.max(now_ms() + duration_ms);
             }
-            3 | 4 => {
+            Cut => {
                 // The request for the metadata gets through, so the batch is sent and waits at the cut.
                 self.run_for(1 + self.jitter_ms);
                 let brokers = &self.world.setup.brokers;
@@ -116,7 +163,7 @@ impl Injector<'_> {
                 let duration_ms = self.absence_ms();
                 self.cut(links, duration_ms);
             }
-            5 => {
+            Kill => {
                 self.run_for(fastrand::i64(0..6));
                 note(format_args!("instance {host} is killed"));
                 if let Some(process) = self.world.guests.get_mut(&host).unwrap().process.take() {
@@ -125,7 +172,7 @@ impl Injector<'_> {
                 let duration_ms = self.absence_ms();
                 self.sequels.after(duration_ms, Sequel::Start(host));
             }
-            _ => {
+            Reset => {
                 self.run_for(fastrand::i64(2..6));
                 note(format_args!("the connections of instance {host} are reset"));
                 self.world.network.reset(|client, _| client == host);
@@ -137,17 +184,22 @@ impl Injector<'_> {
     fn strike_broker(&mut self) {
         let id = pick(&self.world.setup.brokers);
         let duration_ms = pick(&[10, 10, 1600]) + fastrand::i64(0..400);
-        match fastrand::u8(..4) {
-            0 => {
+        let form = pick_kind(BrokerFault::ALL);
+        if self.world.node(id).is_some() {
+            note_struck(Fault::Broker);
+            note_struck(form);
+        }
+        match form {
+            BrokerFault::Kill => {
                 self.world.kill(id);
                 self.world.restart_after(id, duration_ms);
             }
-            1 => {
+            BrokerFault::Stop => {
                 self.world.stop(id);
                 self.world.restart_after(id, duration_ms);
             }
-            2 => self.world.pause(id, duration_ms),
-            _ => {
+            BrokerFault::Pause => self.world.pause(id, duration_ms),
+            BrokerFault::Cut => {
                 // The broker is cut off from all nodes, but only from some instances. The rest still take it
                 // for the leader after it was deposed.
                 let mut others = self.world.setup.nodes();
@@ -171,6 +223,9 @@ impl Injector<'_> {
         };
         note(format_args!("{delays:?}"));
         self.world.network.set_delays(delays);
+        if delays.jitter_ms > 0 || delays.late_per_mille > 0 {
+            note_struck(Fault::SlowNetwork);
+        }
     }
 
     fn heal(mut self) {

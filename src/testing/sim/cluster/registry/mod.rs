@@ -25,6 +25,8 @@ use super::workloads::Activities;
 use super::workloads::admin::Topic;
 use super::world::World;
 use crate::isolation::{Isolated, now_ms};
+use crate::kinds::{Kind, require_share};
+use faults::{BrokerFault, Fault, InstanceFault};
 use instances::Instances;
 pub use instances::serve_schemas;
 use judge::{EXPIRED_TOMBSTONE, Judge, TWO_SCHEMAS};
@@ -32,7 +34,6 @@ use kavka_concepts::ConfigResource;
 use kavka_io::sim_network::HostId;
 use kavka_io::switches::{Rule, switch_off};
 use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
-use kavka_test_support::seeds::run_seeds;
 use users::User;
 
 const SCHEMAS: Topic = Topic {
@@ -57,6 +58,7 @@ const SCHEMAS_CONFIGS: [(&str, &str); 2] = [
 /// left. The two or three other instances get the numbers after it.
 const FRESH: HostId = 10;
 const USERS: usize = 3;
+const FIRST_SEEDS: u64 = 2;
 const AGREEMENT_MS_MAX: i64 = 10_000;
 const SHARING_ROUNDS_MAX: u32 = 20;
 
@@ -90,9 +92,13 @@ fn start_cluster(is_one_node: bool, looks_up_schemas: bool) -> World {
     world
 }
 
-fn simulate(_seed: u64) {
+/// Even seeds have one node.
+fn simulate(seed: u64) {
+    require_share::<Fault>(seed, FIRST_SEEDS, &[]);
+    require_share::<InstanceFault>(seed, FIRST_SEEDS, &[]);
+    require_share::<BrokerFault>(seed, FIRST_SEEDS, &[]);
     let looks_up_schemas = false;
-    let mut world = start_cluster(fastrand::bool(), looks_up_schemas);
+    let mut world = start_cluster(seed.is_multiple_of(2), looks_up_schemas);
     let judge = Rc::new(RefCell::new(Judge::new(world.invariants.clone())));
     let (instances, mut activities) = (Instances::random(), Activities::default());
     let hosts = Vec::from_iter(FRESH + 1..=FRESH + pick(&[2, 2, 3]));
@@ -184,7 +190,8 @@ fn await_agreement(world: &mut World, judge: &Rc<RefCell<Judge>>, host: HostId) 
 #[test]
 fn registry_keeps_its_ids_and_its_schemas() {
     let simulation = Isolated::new(simulate);
-    run_seeds(6, |seed| simulation.expect_success(seed));
+    let kinds = [Fault::names(), InstanceFault::names(), BrokerFault::names()].concat();
+    simulation.expect_every_kind(6, FIRST_SEEDS, &kinds);
 }
 
 #[test]

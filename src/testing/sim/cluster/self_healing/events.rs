@@ -8,6 +8,7 @@ use super::super::world::World;
 use super::sized_disk::SizedDisk;
 use super::{BROKERS_MAX, note_cause, settings};
 use crate::isolation::{note, now_ms};
+use crate::kinds::{kinds, note_struck};
 use kavka_cluster_client::admin::configs::{
     FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, LOG_DIR_RATE,
 };
@@ -18,21 +19,22 @@ use kavka_io::sim_network::HostId;
 
 pub const CORDONED: &str = "cordoned.log.dirs";
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Event {
-    /// A broker is destroyed with its disks.
-    Destruction,
-    /// A broker stays away for about the delay, or much longer, and returns with its data.
-    Absence,
-    AbsentRack,
-    Join,
-    FailedDisk,
-    /// A log directory is nearly full from now on, or all of the broker have room again.
-    SmallDisk,
-    Switch,
-    Maintenance,
-    Cordon,
-    Throttle,
+kinds! {
+    pub enum Event {
+        /// A broker is destroyed with its disks.
+        Destruction,
+        /// A broker stays away for about the delay, or much longer, and returns with its data.
+        Absence,
+        AbsentRack,
+        Join,
+        FailedDisk,
+        /// A log directory is nearly full from now on, or all of the broker have room again.
+        SmallDisk,
+        Switch,
+        Maintenance,
+        Cordon,
+        Throttle,
+    }
 }
 
 /// Each event with its weight.
@@ -63,42 +65,52 @@ impl Event {
         let until_ms = now_ms() + healing.delay_ms * pick(&[1, 2, 3, 4, 6]) / 2 + fastrand::i64(0..1500);
         match self {
             Self::Destruction if may_go => {
+                note_struck(self);
                 world.replace_disk(id);
                 send_away(world, id, NEVER);
             }
-            Self::Absence if may_go && fastrand::u8(..3) == 0 => send_away(world, id, NEVER),
-            Self::Destruction | Self::Absence => send_away(world, id, until_ms),
+            Self::Destruction | Self::Absence => {
+                note_struck(Self::Absence);
+                let is_for_good = may_go && fastrand::u8(..3) == 0;
+                send_away(world, id, if is_for_good { NEVER } else { until_ms });
+            }
             Self::AbsentRack if healing.racks > 0 => {
+                note_struck(self);
                 let rack =
                     || (setup.brokers.iter()).filter(|it| healing.rack_of(**it) == healing.rack_of(id));
                 let may_go = may_go && rack().all(|it| !setup.voters.contains(it)) && fastrand::u8(..3) == 0;
                 rack().for_each(|it| send_away(world, *it, if may_go { NEVER } else { until_ms }));
             }
             // One id is left for the end of the run.
-            Self::Join if setup.brokers.len() < BROKERS_MAX - 1 => join(world),
+            Self::Join if setup.brokers.len() < BROKERS_MAX - 1 => {
+                note_struck(self);
+                join(world);
+            }
             Self::FailedDisk if setup.log_dir_count > 1 && world.machines[&id].broken_dirs.is_empty() => {
+                note_struck(self);
                 let (machine, dir) = (world.machine(id), pick(setup.log_dirs()));
                 note(format_args!("node {id}: {dir} fails for good"));
                 machine.broken_dirs.insert(dir.into(), fastrand::bool());
                 machine.may_fail = true;
             }
             Self::SmallDisk if fastrand::u8(..4) == 0 => sized_disk(world, id).sizes.lock().clear(),
-            Self::SmallDisk => _ = shrink(world, id, pick(setup.log_dirs())),
-            Self::Switch => ask(world, cluster, SELF_HEALING, pick(&settings(3))),
-            Self::Maintenance => ask(
-                world,
-                cluster,
-                MAINTENANCE_BROKERS,
-                pick(&[&id.to_string(), UNSET]),
-            ),
+            Self::SmallDisk => {
+                note_struck(self);
+                shrink(world, id, pick(setup.log_dirs()));
+            }
+            Self::Switch => self.ask(world, cluster, SELF_HEALING, pick(&settings(3))),
+            Self::Maintenance => {
+                let id = id.to_string();
+                self.ask(world, cluster, MAINTENANCE_BROKERS, pick(&[&id, UNSET]));
+            }
             Self::Cordon => {
                 let dirs = pick(&["*", pick(setup.log_dirs()), UNSET]);
-                ask(world, ConfigResource::broker(id), CORDONED, dirs);
+                self.ask(world, ConfigResource::broker(id), CORDONED, dirs);
             }
             Self::Throttle if fastrand::bool() => {
                 let key = pick(&[LEADER_RATE, FOLLOWER_RATE, LOG_DIR_RATE]);
                 let resource = pick(&[&cluster, &cluster, &ConfigResource::broker(id)]).clone();
-                ask(world, resource, key, pick(&["20000", "50000", UNSET]));
+                self.ask(world, resource, key, pick(&["20000", "50000", UNSET]));
             }
             Self::Throttle => {
                 // The healer could not tell an entry that names a real broker from its own.
@@ -106,10 +118,20 @@ impl Event {
                     pick(&[LEADER_REPLICAS, FOLLOWER_REPLICAS]),
                     pick(&["*", "0:99", UNSET]),
                 );
-                ask(world, ConfigResource::topic(&partition.topic), key, list);
+                self.ask(world, ConfigResource::topic(&partition.topic), key, list);
             }
             Self::AbsentRack | Self::Join | Self::FailedDisk => {}
         }
+    }
+
+    /// The administrator makes one attempt.
+    fn ask(self, world: &World, resource: ConfigResource, key: &'static str, value: &str) {
+        let value = value.to_owned();
+        world.spawn(async move |mut admin| {
+            if admin.alter_configs(&resource, &[(key, &value)]).await.is_ok() && value != UNSET {
+                note_struck(self);
+            }
+        });
     }
 }
 
@@ -140,10 +162,4 @@ fn send_away(world: &mut World, id: HostId, until_ms: i64) {
     world.restart_after(id, 0);
     let machine = world.machine(id);
     machine.away_until_ms = machine.away_until_ms.max(until_ms);
-}
-
-/// The administrator makes one attempt.
-fn ask(world: &World, resource: ConfigResource, key: &'static str, value: &str) {
-    let value = value.to_owned();
-    world.spawn(async move |mut admin| admin.alter_configs(&resource, &[(key, &value)]).await);
 }

@@ -31,7 +31,8 @@ use super::workloads::{self, Activities, Workload};
 use super::world::World;
 use super::{begin, conclude, recover, suffer_faults, timings};
 use crate::isolation::{Isolated, note, now_ms};
-use events::sized_disk;
+use crate::kinds::{Kind, is_required, require_share, run_seeds_with_kinds, struck_in};
+use events::{Event, sized_disk};
 use kavka_api::Broker;
 use kavka_client::{Address, Connector};
 use kavka_cluster_client::admin::configs::LEADER_RATE;
@@ -42,11 +43,11 @@ use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_io::clock::Clock;
 use kavka_io::disk::Disk;
 use kavka_io::sim_network::{HostId, SimHost};
-use kavka_test_support::seeds::run_seeds;
 use rest::{await_rest, is_lost, open_brokers, unfinished_work};
 
 /// The brokers have the ids from 1 to this, of which the last ones join late.
 const BROKERS_MAX: usize = 7;
+const FIRST_SEEDS: u64 = 2;
 const RETENTION: [&str; 3] = ["log.retention.ms", "log.retention.bytes", "log.cleanup.policy"];
 /// With the few partitions of the other workloads, no broker would count as empty.
 const BALLAST: Topic = Topic {
@@ -117,6 +118,16 @@ fn random_setup() -> Setup {
             _ => Setup::random(),
         }
     };
+    if is_required(Event::Destruction) {
+        setup.voters = vec![8];
+        (setup.replicas, setup.min_isr) = (3, 2);
+    }
+    if is_required(Event::AbsentRack) {
+        setup.healing.as_mut().unwrap().racks = 3;
+    }
+    if is_required(Event::FailedDisk) {
+        setup.log_dir_count = 2;
+    }
     setup.timings = timings::draw(&setup);
     for own in setup.timings.values_mut() {
         own.insert("log.segment.delete.delay.ms", pick(&[10, 100, 500]));
@@ -189,7 +200,9 @@ fn raise_low_rates(world: &mut World) {
     }
 }
 
-fn simulate(_seed: u64) {
+/// Of three seeds in a row, one ends with a broker that joins, and one with a disk that is nearly full.
+fn simulate(seed: u64) {
+    require_share::<Event>(seed, FIRST_SEEDS, &[]);
     let (mut world, workloads, activities) = begin(random_setup(), choose);
     let world = &mut world;
     set_for_cluster(world, SELF_HEALING, pick(&settings(10)));
@@ -214,7 +227,7 @@ fn simulate(_seed: u64) {
     bring_all_back(world);
     recover(world, &workloads, activities);
     even_out_retention(world);
-    match fastrand::u8(..3) {
+    match seed % 3 {
         0 => events::join(world),
         1 => relieve_at_rest(world),
         _ => {}
@@ -304,7 +317,7 @@ fn give_room(world: &World) {
 fn healing_loses_nothing_and_comes_to_rest() {
     let simulation = Isolated::new(simulate);
     let counts = Mutex::new(BTreeMap::<String, (usize, usize)>::new());
-    run_seeds(2, |seed| {
+    run_seeds_with_kinds(2, FIRST_SEEDS, &Event::names(), |seed| {
         let history = simulation.history_of_success(seed);
         let deeds = history
             .lines()
@@ -316,6 +329,7 @@ fn healing_loses_nothing_and_comes_to_rest() {
             let (times, runs) = counts.entry(same[0].to_owned()).or_default();
             (*times, *runs) = (*times + same.len(), *runs + 1);
         }
+        struck_in(&history)
     });
     for (deed, (times, runs)) in counts.into_inner() {
         println!("the healer {deed}: {times} times in {runs} runs");

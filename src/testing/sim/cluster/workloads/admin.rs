@@ -215,30 +215,33 @@ impl Client {
         }
     }
 
-    /// Starts or cancels a move. It makes one attempt.
-    pub async fn reassign(&mut self, partition: TopicPartition) {
+    /// Starts or cancels a move. It makes one attempt, and returns true if it has started one.
+    pub async fn reassign(&mut self, partition: TopicPartition) -> bool {
         let brokers = shuffled(&self.setup.brokers);
         // One call in four has no target, which cancels a move.
         let target = (fastrand::u8(..4) > 0).then_some(&brokers[..self.setup.replicas]);
-        self.reassign_to(&partition, target).await;
+        self.reassign_to(&partition, target).await && target.is_some()
     }
 
-    /// Makes one attempt. `None` cancels a move.
-    pub async fn reassign_to(&mut self, partition: &TopicPartition, target: Option<&[i32]>) {
+    /// Makes one attempt, and returns true if it was accepted. `None` cancels a move.
+    pub async fn reassign_to(&mut self, partition: &TopicPartition, target: Option<&[i32]>) -> bool {
         note(format_args!("{partition} is reassigned to {target:?}"));
         if let Some(healer) = &mut self.invariants.borrow_mut().healer {
             healer.expect_move(partition, target);
         }
         let request = reassignment(&partition.topic, partition.partition, target);
-        let _ = self.send_to(pick(&self.setup.brokers), 0, request).await;
+        let response = self.send_to(pick(&self.setup.brokers), 0, request).await;
+        response
+            .is_ok_and(|it| it.error_code == NO_ERROR && it.responses[0].partitions[0].error_code == NO_ERROR)
     }
 
     /// Starts a move that only removes the leader. Before that, the partition gets a replica to spare.
-    pub async fn remove_leader(&mut self, partition: TopicPartition) {
+    /// Returns true if the move was accepted.
+    pub async fn remove_leader(&mut self, partition: TopicPartition) -> bool {
         let (invariants, brokers) = (self.invariants.clone(), self.setup.brokers.clone());
         let present = || registration(&invariants.borrow().metadata, &partition).cloned();
         let Some(mut target) = present().map(|it| it.replicas.to_vec()) else {
-            return;
+            return false;
         };
         if target.len() <= self.setup.replicas {
             target.extend(shuffled(&brokers).into_iter().find(|id| !target.contains(id)));
@@ -247,13 +250,12 @@ impl Client {
         }
         let leader = present().map(|it| it.leader);
         target.retain(|id| Some(*id) != leader);
-        if target.len() >= self.setup.replicas {
-            self.reassign_to(&partition, Some(&target)).await;
-        }
+        target.len() >= self.setup.replicas && self.reassign_to(&partition, Some(&target)).await
     }
 
-    /// Makes one attempt. A broker that has no such replicas yet will create them in that directory.
-    pub async fn move_to_dir(&mut self, id: i32, topic: &str, partitions: Vec<i32>, dir: &str) {
+    /// Makes one attempt, and returns true if a move was accepted. A broker that has no such replicas yet
+    /// will create them in that directory.
+    pub async fn move_to_dir(&mut self, id: i32, topic: &str, partitions: Vec<i32>, dir: &str) -> bool {
         note(format_args!(
             "node {id} is told to move {partitions:?} of {topic} to {dir}"
         ));
@@ -267,14 +269,15 @@ impl Client {
         let dir = AlterReplicaLogDir::default()
             .with_path(text(dir))
             .with_topics(vec![topic]);
-        let _ = self
-            .send_to(id, 2, AlterReplicaLogDirsRequest::default().with_dirs(vec![dir]))
-            .await;
+        let request = AlterReplicaLogDirsRequest::default().with_dirs(vec![dir]);
+        let results = self.send_to(id, 2, request).await.map(|it| it.results);
+        let mut partitions = results.into_iter().flatten().flat_map(|it| it.partitions);
+        partitions.any(|it| it.error_code == NO_ERROR)
     }
 
-    /// Deletes all records but the last few, so that followers fall out of range. It makes one attempt, and
-    /// returns false if no response has come, so that the request may still be on its way.
-    pub async fn delete_records(&mut self, partition: TopicPartition) -> bool {
+    /// Deletes all records but the last few, so that followers fall out of range. It makes one attempt.
+    /// After `NO_RESPONSE`, the request may still be on its way.
+    pub async fn delete_records(&mut self, partition: TopicPartition) -> ErrorCode {
         // The invariants are told first that records below this offset may vanish.
         let offset = {
             let mut invariants = self.invariants.borrow_mut();
@@ -295,6 +298,8 @@ impl Client {
         let response = self
             .send(&partition, 2, request.with_timeout_ms(500), |_| NO_ERROR)
             .await;
-        response.err() != Some(NO_RESPONSE)
+        response.map_or(NO_RESPONSE, |it| {
+            ErrorCode::from_code(it.topics[0].partitions[0].error_code)
+        })
     }
 }

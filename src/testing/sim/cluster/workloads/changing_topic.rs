@@ -203,7 +203,7 @@ async fn rearrange(admin: &mut Client) {
     let name = CHANGING.partition(fastrand::i32(0..count));
     match fastrand::u8(..5) {
         0 if count < PARTITIONS_MAX => admin.add_partition(CHANGING).await,
-        1 => admin.reassign(name).await,
+        1 => _ = admin.reassign(name).await,
         _ => {
             let id = pick(
                 &registration(&admin.invariants.borrow().metadata, &name)

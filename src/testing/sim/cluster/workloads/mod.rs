@@ -30,6 +30,7 @@ use std::rc::Rc;
 
 use super::setup::{Hazard, Setup};
 use super::world::World;
+use crate::kinds::{Kind, is_required, kinds, note_struck};
 use admin::Topic;
 
 pub trait Workload {
@@ -47,6 +48,36 @@ pub trait Workload {
     fn judge(&self, _world: &mut World) {}
     /// Runs after the replicas have been compared, so it may make records go.
     fn conclude(&self, _world: &mut World) {}
+}
+
+kinds! {
+    /// The workloads from which a run without tiered storage draws.
+    pub enum WorkloadKind {
+        Plain,
+        MixedAcks,
+        Compacted,
+        ChangingTopic,
+        OffsetCommits,
+        GroupMembers,
+        ShareGroup,
+        Transactions,
+    }
+}
+
+impl WorkloadKind {
+    fn create(self) -> Box<dyn Workload> {
+        note_struck(self);
+        match self {
+            Self::Plain => Box::new(producers::Plain),
+            Self::MixedAcks => Box::new(producers::MixedAcks),
+            Self::Compacted => Box::new(producers::Compacted),
+            Self::ChangingTopic => Box::new(changing_topic::ChangingTopic),
+            Self::OffsetCommits => Box::new(offsets::OffsetCommits),
+            Self::GroupMembers => Box::new(group_members::GroupMembers),
+            Self::ShareGroup => Box::new(share_groups::ShareGroup::default()),
+            Self::Transactions => Box::new(transactions::Transactions::default()),
+        }
+    }
 }
 
 /// Each run has only some of the workloads, which keeps it cheap. A run with tiered storage
@@ -101,19 +132,14 @@ fn choose_with_lasting_topics(has_tiers: bool) -> Vec<Box<dyn Workload>> {
         }
         return some;
     }
-    let mut all: Vec<Box<dyn Workload>> = vec![
-        Box::new(producers::Plain),
-        Box::new(producers::MixedAcks),
-        Box::new(producers::Compacted),
-        Box::new(changing_topic::ChangingTopic),
-        Box::new(offsets::OffsetCommits),
-        Box::new(group_members::GroupMembers),
-        Box::new(share_groups::ShareGroup::default()),
-        Box::new(transactions::Transactions::default()),
-    ];
-    fastrand::shuffle(&mut all);
-    all.truncate(fastrand::usize(1..=3));
-    all
+    let mut kinds = WorkloadKind::ALL.to_vec();
+    kinds.retain(|kind| is_required(*kind));
+    if kinds.is_empty() {
+        kinds = WorkloadKind::ALL.to_vec();
+        fastrand::shuffle(&mut kinds);
+        kinds.truncate(fastrand::usize(1..=3));
+    }
+    kinds.into_iter().map(WorkloadKind::create).collect()
 }
 
 /// Tells one client when to end, and counts its successes.

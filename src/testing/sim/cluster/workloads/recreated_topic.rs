@@ -16,7 +16,7 @@ use super::super::process::WALL_CLOCK_START_MS;
 use super::super::setup::{pick, shuffled};
 use super::super::world::World;
 use super::admin::Topic;
-use super::client::{Client, pause};
+use super::client::{Client, NO_RESPONSE, pause};
 use super::offsets::{GROUP, OFFSETS};
 use super::producers::{keyed_record, new_value};
 use super::transactions::{Instance, STATE};
@@ -179,7 +179,7 @@ async fn keep_recreating(mut admin: Client, activity: &Activity, known: KnownId)
         // Sometimes records are deleted first, to show that the next topic does not inherit the log start
         // offset.
         if fastrand::bool() {
-            let is_answered = admin.delete_records(name.clone()).await;
+            let is_answered = admin.delete_records(name.clone()).await != NO_RESPONSE;
             if !is_answered {
                 may_be_deleted_below = admin.invariants.borrow().partitions[&name].deleted_below;
             }

@@ -27,20 +27,24 @@ use std::rc::Rc;
 pub use recorders::Recorders;
 
 use super::applications::TRIMMED;
-use super::faults::{Fault, choose_kinds};
+use super::faults::{Fault, choose_kinds, names_of_faults, require_faults};
 use super::judge::{AHEAD_OF_OUTPUT, LAST_VALUE, LIVES_ON, TWO_BRANCHES};
 use super::sites::{Link, Sites};
 use super::{fall_silent, stay_away};
+use crate::cluster::bucket::StoreFault;
 use crate::cluster::setup::pick;
 use crate::cluster::workloads::producers::COMPACTED;
 use crate::cluster::workloads::transactions::INPUT;
 use crate::isolation::{Isolated, note, now_ms};
+use crate::kinds::{Kind, next_required, require_share};
 use kavka_io::switches::{Rule, switch_off};
-use kavka_test_support::seeds::run_seeds;
-use operator::Wish;
+use operator::{Damage, Wish};
+use recorders::RecorderFault;
 
 /// The recorders run on the machines of this link's copiers, where the mirror's faults find them.
 const HOME: Link = Link { from: 0, to: 0 };
+/// The first has a second cluster, and the other a rollback.
+const FIRST_SEEDS: u64 = 2;
 
 fn begin(site_count: usize, faults: Vec<Fault>, recorders: Recorders) -> Sites {
     begin_on(Sites::start(site_count, faults), recorders)
@@ -57,12 +61,18 @@ fn begin_on(mut sites: Sites, mut recorders: Recorders) -> Sites {
 
 /// Of three seeds in a row, one has a second cluster. Of six, one has a rollback.
 fn simulate(seed: u64) {
+    require_faults(seed, FIRST_SEEDS);
+    require_share::<StoreFault>(seed, FIRST_SEEDS, &[]);
+    require_share::<RecorderFault>(seed, FIRST_SEEDS, &[]);
+    require_share::<Damage>(seed, FIRST_SEEDS, &[]);
     let site_count = if seed.is_multiple_of(3) { 2 } else { 1 };
     let mut sites = begin(site_count, choose_kinds(), Recorders::random());
     let end_ms = now_ms() + fastrand::i64(500..4000);
     if seed % 6 == 1 {
         sites.roll_back(HOME);
     }
+    sites.inject_required_backup_faults();
+    sites.inject_required_faults();
     sites.faults.end_ms = end_ms;
     while now_ms() + 500 < sites.faults.end_ms {
         sites.run_for(fastrand::i64(1..1000));
@@ -77,7 +87,7 @@ fn simulate(seed: u64) {
     let early = early.filter(|wish| !wish.names.is_empty() && sites.restore(wish));
     settle(&mut sites, early);
     let mut wish = last_wish(&mut sites);
-    if fastrand::u8(..4) == 0 {
+    if fastrand::u8(..4) == 0 || next_required::<Damage>().is_some() {
         sites.damage_object(&mut wish);
     }
     sites.faults.end_ms = now_ms() + pick(&[0, 300, 600]);
@@ -134,7 +144,14 @@ fn last_wish(sites: &mut Sites) -> Wish {
 #[test]
 fn listed_times_can_be_restored() {
     let simulation = Isolated::new(simulate);
-    run_seeds(6, |seed| simulation.expect_success(seed));
+    let kinds = [
+        names_of_faults(),
+        StoreFault::names(),
+        RecorderFault::names(),
+        Damage::names(),
+    ]
+    .concat();
+    simulation.expect_every_kind(6, FIRST_SEEDS, &kinds);
 }
 
 /// `accident` is staged so that one of the first seeds shows the harm.

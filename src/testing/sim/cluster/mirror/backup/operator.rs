@@ -12,6 +12,7 @@ use super::times::{PREFIX, Spans, Time};
 use crate::cluster::setup::pick;
 use crate::cluster::workloads::transactions::INPUT;
 use crate::isolation::{note, now_ms};
+use crate::kinds::{Kind, kinds, note_struck, pick_kind};
 use kavka_backup::{Backup, Restoration, RestoredAcls};
 use kavka_buckets::StoreError;
 use kavka_cluster_client::Cluster;
@@ -20,6 +21,13 @@ use kavka_copying::completeness::OnLoss;
 use kavka_copying::outcomes::Outcome;
 use kavka_copying::{CopyError, CopyResult};
 use kavka_io::sim_network::HostId;
+
+kinds! {
+    pub enum Damage {
+        RemovedObject,
+        GarbledObject,
+    }
+}
 
 /// What the operator wants restored.
 #[derive(Clone)]
@@ -296,9 +304,12 @@ impl Sites {
         ));
         let names_object = |output: &Output| output.has_failed() && output.names(&key[PREFIX.len()..]);
         let bytes = store.0.lock().objects.remove(key).unwrap();
-        if fastrand::bool() {
-            store.0.lock().objects.insert(key.clone(), garble(&bytes));
+        let damage = pick_kind(Damage::ALL);
+        match damage {
+            Damage::RemovedObject => {}
+            Damage::GarbledObject => _ = store.0.lock().objects.insert(key.clone(), garble(&bytes)),
         }
+        note_struck(damage);
         let at_ms = Some(wish.time.wall_ms());
         let [of_all, of_one] = [None, at_ms].map(|at_ms| {
             self.run_on_backup(0, async move |backup, _| {

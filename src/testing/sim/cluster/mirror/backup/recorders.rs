@@ -11,9 +11,10 @@ use super::super::sites::{SECOND, SiteId, Sites, add_client_settings};
 use super::HOME;
 use super::store::Store;
 use super::times::{PREFIX, Time};
-use crate::cluster::bucket::Mood;
+use crate::cluster::bucket::{Mood, StoreFault};
 use crate::cluster::setup::pick;
 use crate::isolation::{note, now_ms};
+use crate::kinds::{OVERTIME_MS, is_required, kinds, next_required, note_struck};
 use kavka_backup::{Backup, Recording};
 use kavka_cluster_client::{ClientSettings, Cluster, Properties};
 use kavka_copying::completeness::OnLoss;
@@ -24,6 +25,14 @@ use kavka_io::sim_network::HostId;
 
 /// A recorder that will be paused for longer than this is taken for dead, and gets a successor.
 const GIVEN_UP_MS: i64 = 300;
+
+kinds! {
+    pub enum RecorderFault {
+        Stop,
+        /// The recorder is paused for so long that it gets a successor.
+        LongPause,
+    }
+}
 
 pub struct Recorders {
     pub store: Store,
@@ -47,9 +56,17 @@ pub struct Recorders {
 
 impl Recorders {
     pub fn random() -> Self {
+        let (keep_ms, single_percent) = match is_required(StoreFault::RefusedDeletion) {
+            // Single backups delete most often.
+            true => (Some(100), 100),
+            false => (
+                pick(&[None, Some(100), Some(500), Some(1500), Some(3000)]),
+                pick(&[0, 0, 60, 100]),
+            ),
+        };
         Self {
-            store: Store::new(pick(&[None, Some(100), Some(500), Some(1500), Some(3000)])),
-            single_percent: Cell::new(pick(&[0, 0, 60, 100])),
+            store: Store::new(keep_ms),
+            single_percent: Cell::new(single_percent),
             restored_ms: RefCell::default(),
             accepted_losses: RefCell::default(),
             began_ms: 0,
@@ -244,6 +261,36 @@ impl Sites {
         }
     }
 
+    /// Tries the faults of the store and of the recorders that the run requires until they have struck.
+    pub fn inject_required_backup_faults(&mut self) {
+        let deadline_ms = now_ms() + OVERTIME_MS;
+        while now_ms() < deadline_ms {
+            if let Some(fault) = next_required::<StoreFault>() {
+                let end_ms = self.disturb(500);
+                self.recorders().store.0.lock().mood = (fault.mood(), end_ms);
+            } else if let Some(fault) = next_required() {
+                self.strike_recorder(fault);
+            } else {
+                return;
+            }
+            self.run_for(100);
+        }
+    }
+
+    fn strike_recorder(&mut self, fault: RecorderFault) {
+        let host = pick(&HOME.copier_hosts());
+        if !self.has_ended(host) {
+            note_struck(fault);
+        }
+        match fault {
+            RecorderFault::Stop => {
+                note("the recorders are told to stop");
+                self.recorders().stop.notify_waiters();
+            }
+            RecorderFault::LongPause => self.pause_for_long(host),
+        }
+    }
+
     fn strike_backup(&mut self) {
         let mut mood = Mood {
             latency_ms_max: pick(&[0, 10, 40]),
@@ -251,11 +298,8 @@ impl Sites {
         };
         let end_ms = self.disturb(fastrand::i64(100..1500));
         match fastrand::u8(..9) {
-            0 => {
-                note("the recorders are told to stop");
-                self.recorders().stop.notify_waiters();
-            }
-            1 | 2 => self.pause_for_long(pick(&HOME.copier_hosts())),
+            0 => self.strike_recorder(RecorderFault::Stop),
+            1 | 2 => self.strike_recorder(RecorderFault::LongPause),
             // The requests that begin meanwhile may never be answered.
             3 => mood.stalls_until_ms = end_ms + pick(&[0, 0, 0, 1_000_000]),
             4 | 5 => mood.failure_percent = pick(&[10, 40, 200]),

@@ -11,8 +11,9 @@ use futures_util::stream::{self, BoxStream, TryStreamExt};
 use parking_lot::Mutex;
 
 use super::times::{Objects, PREFIX, Time, number_in};
-use crate::cluster::bucket::Mood;
+use crate::cluster::bucket::{Mood, StoreFault};
 use crate::isolation::{note, now_ms};
+use crate::kinds::note_struck;
 use kavka_buckets::{Bucket, StoreError, StoreResult, Upload};
 
 pub const REPLACED: &str = "is replaced with other bytes";
@@ -178,8 +179,12 @@ impl Store {
         // A late checkpoint can do the most harm.
         let chances = if key.contains("/checkpoints/") { 20 } else { 100 };
         let effect = |state: &mut State| match state.mood() {
-            mood if mood.refuses_deletions && matches!(change, Change::Delete) => failure(),
+            mood if mood.refuses_deletions && matches!(change, Change::Delete) => {
+                note_struck(StoreFault::RefusedDeletion);
+                failure()
+            }
             mood if fastrand::u8(..chances) < mood.lie_percent => {
+                note_struck(StoreFault::Lie);
                 state
                     .late
                     .push((now_ms() + fastrand::i64(1..3000), key.to_owned(), change));
@@ -237,6 +242,7 @@ impl Bucket for Store {
                 "{key} is not read whole"
             );
             if fastrand::u8(..100) < state.mood().lie_percent && state.garbled.insert(key.to_owned()) {
+                note_struck(StoreFault::Lie);
                 note(format_args!("the store garbles {key}"));
                 return Ok(garble(bytes));
             }
