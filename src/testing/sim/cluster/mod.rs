@@ -95,6 +95,8 @@ fn require_faults_and_workloads(seed: u64) -> Setup {
         min_isr: 2,
         has_unclean_elections: false,
         segment_bytes: 1000,
+        // A log that syncs each append has no roll at which a power loss could aim.
+        syncs_appends: false,
         log_dir_count: 2,
         ..match is_required(Fault::Raise) {
             true => Setup::random_at_level(21),
