@@ -13,7 +13,7 @@ use std::fmt::Debug;
 use parking_lot::Mutex;
 
 use crate::isolation::note;
-use kavka_test_support::seeds::{are_few, run_seeds};
+use kavka_test_support::seeds::{are_few, run_seeds_or_few};
 
 /// A run may take so much longer for its required kinds. Then it leaves the verdict to
 /// `run_seeds_with_kinds`.
@@ -113,13 +113,7 @@ pub fn run_seeds_with_kinds(
 ) {
     assert!(first_seeds <= default_count);
     let struck = Mutex::new(BTreeMap::new());
-    // Few seeds are a tenth of the count.
-    let count = if are_few() {
-        10 * first_seeds
-    } else {
-        default_count
-    };
-    run_seeds(count, |seed| {
+    run_seeds_or_few(default_count, first_seeds, |seed| {
         let kinds = run(seed);
         if seed < first_seeds {
             struck.lock().insert(seed, kinds);

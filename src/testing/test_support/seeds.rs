@@ -1,7 +1,7 @@
 //! Runs a seeded test for many seeds, and says how to replay the seed that fails.
 //!
 //! `KAVKA_SEEDS` chooses the seeds of every such test: a count (`1000`) or a range (`17..18`), for which all
-//! processors are used, or `few` for a tenth of the usual ones, but at least two. With `KAVKA_KEEP_GOING=1` a
+//! processors are used, or `few` for about a tenth of the usual ones. With `KAVKA_KEEP_GOING=1` a
 //! failure does not end the test, which then lists all seeds that have failed.
 
 use std::collections::BTreeMap;
@@ -21,8 +21,14 @@ pub fn are_few() -> bool {
 }
 
 pub fn run_seeds(default_count: u64, run: impl Fn(u64) + Sync) {
+    let few_count = (default_count / 10).max(2).min(default_count);
+    run_seeds_or_few(default_count, few_count, run);
+}
+
+/// Like [`run_seeds`], for a test that says itself how many seeds are `few`.
+pub fn run_seeds_or_few(default_count: u64, few_count: u64, run: impl Fn(u64) + Sync) {
     let (seeds, threads) = match std::env::var(VARIABLE) {
-        Ok(_) if are_few() => (0..(default_count / 10).max(2), 1),
+        Ok(_) if are_few() => (0..few_count, 1),
         Ok(text) => (
             parse(&text),
             std::thread::available_parallelism().map_or(1, usize::from),
