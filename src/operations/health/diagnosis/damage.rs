@@ -90,16 +90,28 @@ fn damaged(
     let added = moves
         .and_then(|moves| moves.get(partition))
         .map_or(&[][..], |found| &found.adding);
-    if others
-        .iter()
-        .any(|other| state.isr.contains(other) || !added.contains(other))
-    {
-        return finding.step(format!(
+    let has_lost_object = case.reported().any(|reported| {
+        matches!(reported.kind, TroubleKind::LostObject { partition: lost, first_offset, end_offset, .. }
+            if TopicPartition::from(lost) == *partition && *first_offset < offsets.end && offsets.start < *end_offset)
+    });
+    let is_another_in_sync = others.iter().any(|other| state.isr.contains(other));
+    if is_another_in_sync || others.iter().any(|other| !added.contains(other)) {
+        let finding = finding.step(format!(
             "The replica fetches its whole log again by itself once min.insync.replicas others are in sync. \
              Make sure that the other replicas run ({}), and that min.insync.replicas is not above {}.",
             listed(&others),
             others.len()
         ));
+        let all_run = others.iter().all(|other| case.overview.is_running(**other));
+        if is_another_in_sync || !all_run || state.leader != Some(id) || may_be_in_store || has_lost_object {
+            return finding;
+        }
+        // A follower that lacks the records cannot pass them, so it would never get in sync.
+        let finding = finding.step(format!(
+            "They stay out of sync if they lack these records. {seek}"
+        ));
+        let opening = "Only if each of them logs that the leader refuses its fetches with CORRUPT_MESSAGE,";
+        return case.with_deletion(finding, opening, partition, offsets);
     }
     if may_be_in_store {
         return finding
@@ -109,10 +121,6 @@ fn damaged(
             )
             .step(seek);
     }
-    let has_lost_object = case.reported().any(|reported| {
-        matches!(reported.kind, TroubleKind::LostObject { partition: lost, first_offset, end_offset, .. }
-            if TopicPartition::from(lost) == *partition && *first_offset < offsets.end && offsets.start < *end_offset)
-    });
     if has_lost_object {
         let finding = finding.step(format!(
             "They were copied to tiered storage, but the broker cannot read that copy. Fix that first. {seek}"

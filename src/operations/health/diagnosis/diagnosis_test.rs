@@ -270,6 +270,27 @@ fn damage_of_the_only_replica_is_given_up_only_if_the_store_is_known_to_lack_it(
 }
 
 #[test]
+fn damage_that_keeps_all_running_followers_out_of_sync_can_be_given_up() {
+    let cases: [(&[i32], &[i32], usize); 3] =
+        [(&[1, 2], &[1], 1), (&[1, 2], &[1, 2], 0), (&[1, 2, 3], &[1], 0)];
+    for (replicas, isr, losses) in cases {
+        let damage = TroubleKind::DamagedRange {
+            partition: (&TopicPartition::new("t", 0)).into(),
+            first_offset: 60,
+            end_offset: 70,
+            is_gap: false,
+            is_in_store: Some(false),
+        };
+        // Broker 3 does not run.
+        let mut overview = cluster_of([broker(vec![damage]), broker(Vec::new())]);
+        add_topic(&mut overview, "t", replicas, Some(1));
+        let topic = overview.metadata.topics.get_mut("t").unwrap();
+        topic.as_mut().unwrap().partitions[0].isr = isr.to_vec();
+        assert_eq!(commands_of(&overview).matches("delete-records").count(), losses);
+    }
+}
+
+#[test]
 fn damage_whose_stored_copy_cannot_be_read_gives_up_only_the_damage_and_only_as_a_last_resort() {
     let partition = || (&TopicPartition::new("t", 0)).into();
     let damage = TroubleKind::DamagedRange {

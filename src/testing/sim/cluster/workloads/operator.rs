@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use kavka_history::history::Isolation;
 
+use super::super::invariants::registration;
 use super::super::log_files;
 use super::super::setup::{BROKER_PORT, Hazard};
 use super::super::world::World;
@@ -123,7 +124,11 @@ async fn work(client: &Client, disks: &[SimDisk], desk: &Desk) {
             continue;
         };
         findings.retain(|finding| !is_run_ending || finding.level < Level::Advice);
-        let steps = Vec::from_iter(findings.iter().filter_map(|it| Some((it, commands_to_run(it)?))));
+        let steps = Vec::from_iter(
+            findings
+                .iter()
+                .filter_map(|it| Some((it, commands_to_run(client, it)?))),
+        );
         if is_run_ending && steps.is_empty() && findings.iter().all(|it| it.level != Level::Unread) {
             desk.has_been_idle.set(true);
         }
@@ -137,11 +142,12 @@ async fn work(client: &Client, disks: &[SimDisk], desk: &Desk) {
     }
 }
 
-fn commands_to_run(finding: &Finding) -> Option<&[String]> {
+fn commands_to_run<'a>(client: &Client, finding: &'a Finding) -> Option<&'a [String]> {
     let step = finding.advice.iter().find(|step| {
-        // A stuck move is the one condition that can hold.
-        let has_condition = step.text.starts_with("If")
-            || (step.text.starts_with("Only if") && !step.text.contains("stays stuck"));
+        // A stuck move and stuck followers are the only conditions that can hold.
+        let holds = step.text.contains("stays stuck")
+            || (step.text.contains("refuses its fetches") && are_followers_stuck(client, &step.commands[0]));
+        let has_condition = step.text.starts_with("If") || (step.text.starts_with("Only if") && !holds);
         // Space and the way for dead letters come back when their faults end.
         let ends_by_itself = finding.is_about_disk_space() || finding.title.contains("dead letters");
         let is_needless = step.loses_records && ends_by_itself;
@@ -151,6 +157,27 @@ fn commands_to_run(finding: &Finding) -> Option<&[String]> {
         .iter()
         .all(|command| tool_of(command).is_some())
         .then_some(&step.commands)
+}
+
+/// True if all followers end before the offset below which the command would delete.
+fn are_followers_stuck(client: &Client, command: &str) -> bool {
+    let (name, below) = deletion_of(command);
+    let invariants = client.invariants.borrow();
+    let state = registration(&invariants.metadata, &name).unwrap();
+    let mut followers = state.replicas.iter().filter(|id| **id != state.leader);
+    followers
+        .all(|id| (invariants.partitions[&name].log(*id)).is_some_and(|log| log.log_end_offset() < below))
+}
+
+/// The partition and the offset of a command of `delete-records`.
+fn deletion_of(command: &str) -> (TopicPartition, i64) {
+    let json = command.split('\'').nth(1).unwrap();
+    let cut = &serde_json::from_str::<serde_json::Value>(json).unwrap()["partitions"][0];
+    let (topic, index) = (cut["topic"].as_str().unwrap(), cut["partition"].as_i64().unwrap());
+    (
+        TopicPartition::new(topic, index as i32),
+        cut["offset"].as_i64().unwrap(),
+    )
 }
 
 fn tool_of(command: &str) -> Option<&'static Tool> {
@@ -165,12 +192,8 @@ async fn run(client: &Client, disks: &[SimDisk], command: &str) {
     let file = std::env::temp_dir().join(format!("kavka-operator-{}", std::process::id()));
     if let Some(json) = input.split('\'').nth(1) {
         if tool.name == "delete-records" {
-            let cut = &serde_json::from_str::<serde_json::Value>(json).unwrap()["partitions"][0];
-            let name = TopicPartition::new(
-                cut["topic"].as_str().unwrap(),
-                cut["partition"].as_i64().unwrap() as i32,
-            );
-            allow_deletion(client, disks, &name, cut["offset"].as_i64().unwrap());
+            let (name, below) = deletion_of(command);
+            allow_deletion(client, disks, &name, below);
         }
         std::fs::write(&file, json).unwrap();
     }
