@@ -90,6 +90,10 @@ fn code_of(text: &str) -> String {
         .join("\n")
 }
 
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|letter: char| !letter.is_alphanumeric() && letter != '_')
+}
+
 fn fail_with(what: &str, offences: Vec<String>) {
     assert!(offences.is_empty(), "{what}:\n  {}", offences.join("\n  "));
 }
@@ -111,10 +115,7 @@ fn slow_tests_exist() {
     rust_files(&root().join("src"), &mut paths);
     rust_files(&root().join("tests/it"), &mut paths);
     let code = String::from_iter(paths.iter().map(|path| fs::read_to_string(path).unwrap()));
-    let definitions = ["fn ", "mod "]
-        .into_iter()
-        .flat_map(|word| code.split(word).skip(1));
-    let names = BTreeSet::from_iter(definitions.filter_map(|rest| rest.split(['(', ';', ' ']).next()));
+    let names = BTreeSet::from_iter(words(&code));
     let list = fs::read_to_string(root().join("tests/slow-tests.txt")).unwrap();
     let is_unknown = |line: &&str| !line.split_terminator("::").all(|name| names.contains(name));
     let lines = list.lines().filter(|line| !line.starts_with('#'));
@@ -208,9 +209,6 @@ fn each_word_is_defined_once_and_in_a_map() {
 /// type that is not public may be `pub`, because no other crate can reach it.
 #[test]
 fn public_items_are_used_by_another_crate() {
-    fn words(text: &str) -> impl Iterator<Item = &str> {
-        text.split(|letter: char| !letter.is_alphanumeric() && letter != '_')
-    }
     let mut paths = Vec::new();
     for folder in ["src", "tests", "benches"] {
         rust_files(&root().join(folder), &mut paths);
