@@ -59,6 +59,14 @@ fn gap(title: String) -> Finding {
     )
 }
 
+/// True if tiered storage should have some of these offsets, but a broker cannot read them there.
+fn has_lost_object(case: &Case<'_>, partition: &TopicPartition, offsets: &Range<i64>) -> bool {
+    case.reported().any(|reported| {
+        matches!(reported.kind, TroubleKind::LostObject { partition: lost, first_offset, end_offset, .. }
+            if TopicPartition::from(lost) == *partition && *first_offset < offsets.end && offsets.start < *end_offset)
+    })
+}
+
 /// `may_be_in_store` is true if the broker does not say whether tiered storage has the records.
 fn damaged(
     case: &Case<'_>,
@@ -90,10 +98,7 @@ fn damaged(
     let added = moves
         .and_then(|moves| moves.get(partition))
         .map_or(&[][..], |found| &found.adding);
-    let has_lost_object = case.reported().any(|reported| {
-        matches!(reported.kind, TroubleKind::LostObject { partition: lost, first_offset, end_offset, .. }
-            if TopicPartition::from(lost) == *partition && *first_offset < offsets.end && offsets.start < *end_offset)
-    });
+    let has_lost_object = has_lost_object(case, partition, &offsets);
     let is_another_in_sync = others.iter().any(|other| state.isr.contains(other));
     if is_another_in_sync || others.iter().any(|other| !added.contains(other)) {
         let finding = finding.step(format!(
