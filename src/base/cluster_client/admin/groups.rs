@@ -59,6 +59,8 @@ pub struct CommittedOffset {
 /// What a group has stored for each of its partitions, in the order of the response.
 pub type GroupOffsets<T> = Vec<(TopicPartition, ClusterResult<T>)>;
 
+type ErrorsByBroker = BTreeMap<i32, ClusterError>;
+
 impl Cluster {
     /// The groups of all brokers, each once, in the order of the responses.
     pub async fn list_groups(&self) -> ClusterResult<Vec<ListedGroup>> {
@@ -68,9 +70,7 @@ impl Cluster {
     }
 
     /// Like [`Self::list_groups`], but without retries. It also returns the error of each broker that failed.
-    pub fn list_reachable_groups(
-        &self,
-    ) -> BoxFuture<'_, ClusterResult<(Vec<ListedGroup>, BTreeMap<i32, ClusterError>)>> {
+    pub fn list_reachable_groups(&self) -> BoxFuture<'_, ClusterResult<(Vec<ListedGroup>, ErrorsByBroker)>> {
         Box::pin(async move {
             let brokers = self.nodes().await?;
             let ask = async |broker: &Node| self.only_at(broker.address.clone()).groups_of(broker.id).await;
