@@ -8,7 +8,6 @@
 # --platform linux/amd64,linux/arm64 builds for both. The compiler always runs on this machine's processor, and only the
 # short later stages need an emulator.
 # With --build-context binary=DIR, the images get DIR/kavka and nothing is compiled.
-# --build-arg KAVKA_PROFILE=release builds in less than half the time, and gives a program that is a little slower.
 
 ARG RUST_IMAGE=rust:1.100.1-slim-bookworm
 # The layers take their files from this image. It can be any Debian 12 with binutils, ca-certificates and libgssapi-krb5-2.
@@ -34,7 +33,6 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry,id=cargo-$TARGETARCH,sha
 FROM source AS build
 COPY scripts/cross-cargo scripts/zig scripts/
 ARG TARGETARCH
-ARG KAVKA_PROFILE=production
 WORKDIR /build
 # This folder outlives a build and serves every checkout. Cargo goes by file times, and those of another checkout may be
 # older than the last build. So a file is copied if its content differs, and then gets the time of the copy.
