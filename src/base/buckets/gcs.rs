@@ -33,7 +33,8 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
         .map(|path| CredentialsFile::read(path.as_ref()))
         .transpose()?;
     let given = inline.or(credentials_file.as_ref().map(|file| &*file.text));
-    let mut builder = GoogleCloudStorageBuilder::new();
+    // Bulk deletes use the JSON API, which not every store that speaks the XML API of GCS has.
+    let mut builder = GoogleCloudStorageBuilder::new().with_disable_bulk_delete(true);
     for (_, key, text) in recipe.variables::<Key>("GOOGLE_") {
         // If the settings give credentials, the environment may only say how and where to connect.
         if given.is_none() || matches!(key, Key::Client(_) | Key::BaseUrl) {
