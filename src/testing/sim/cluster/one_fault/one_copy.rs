@@ -60,10 +60,10 @@ fn lie_to_single_node(seed: u64) {
     let mut invariants = world.invariants.borrow_mut();
     let expected =
         Vec::from_iter(audited_partitions().map(|name| Expected::of(&invariants.partitions[&name])));
-    let batches = invariants.partitions[&PLAIN.partition(0)]
-        .committed
-        .batches
-        .values();
+    let plain = &invariants.partitions[&PLAIN.partition(0)];
+    // The segments of deleted records may still be there, and go at any time.
+    let batches = plain.committed.batches.values();
+    let batches = batches.filter(|committed| committed.batch.header.next_offset() > plain.deleted_below);
     let batches = Vec::from_iter(batches.map(|committed| committed.batch.bytes.clone()));
     // The invariants would read the damaged logs, and demand that no record is lost.
     invariants.forget_all_topics();
