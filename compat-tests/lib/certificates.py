@@ -8,6 +8,8 @@ from pathlib import Path
 import servers
 
 STORE_PASSWORD = "store-secret"
+# `kavka status` reports a certificate that ends within 30 days.
+_VALIDITY = ["-days", "365"]
 _NEW_KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
 _AUTHORITY_CONFIG = """\
 [ca]
@@ -69,7 +71,7 @@ class Authority:
         directory.mkdir(parents=True)
         (directory / "ca.cnf").write_text(_AUTHORITY_CONFIG)
         (directory / "index").touch()
-        content = ["-subj", f"/CN={directory.name}", "-addext", "keyUsage=critical,keyCertSign"]
+        content = ["-subj", f"/CN={directory.name}", "-addext", "keyUsage=critical,keyCertSign", *_VALIDITY]
         if only_below:
             content += ["-addext", f"nameConstraints=critical,permitted;DNS:{only_below}"]
         _run(directory, "openssl", "req", "-x509", *_NEW_KEY, *content, "-keyout", "ca.key", "-out", "ca.crt")
@@ -83,7 +85,7 @@ class Authority:
         dates = [
             "-startdate",
             "200101000000Z",
-            *(["-enddate", "200102000000Z"] if expired else ["-days", "30"]),
+            *(["-enddate", "200102000000Z"] if expired else _VALIDITY),
         ]
         signer = ["-config", "ca.cnf", "-cert", "ca.crt", "-keyfile", "ca.key", "-batch", "-notext"]
         _run(self._directory, "openssl", "ca", *signer, *dates, "-in", "csr", "-out", identity.certificate)
