@@ -73,8 +73,12 @@ impl RecentBatches {
     };
 
     fn iter(&self) -> impl Iterator<Item = &BatchMetadata> {
-        let older = self.older.iter().flat_map(|older| &older.batches[..older.length]);
-        older.chain(self.last())
+        self.older().chain(self.last())
+    }
+
+    /// All but the last batch, oldest first.
+    pub(super) fn older(&self) -> impl Iterator<Item = &BatchMetadata> {
+        self.older.iter().flat_map(|older| &older.batches[..older.length])
     }
 
     fn last(&self) -> Option<&BatchMetadata> {
@@ -186,10 +190,10 @@ impl ProducerStateEntry {
         self.last_timestamp = next.last_timestamp;
     }
 
-    /// A snapshot stores only a producer's last batch. If `batch` may be a retry of one before that, this
-    /// returns the offset below which the original would lie. For example, a restart has left only the batch
-    /// with the sequences 40 to 49. A batch of the same epoch that begins at 30 may then be a retry. One at
-    /// 50 is simply the next.
+    /// Kafka's snapshots store only a producer's last batch. If `batch` may be a retry of one before that,
+    /// this returns the offset below which the original would lie. For example, a restart has left only the
+    /// batch with the sequences 40 to 49. A batch of the same epoch that begins at 30 may then be a retry.
+    /// One at 50 is simply the next.
     pub fn forgotten_below(&self, batch: &BatchHeader) -> Option<i64> {
         let oldest = self.batches().next()?;
         let is_next = decrement_sequence(batch.base_sequence, 1) == self.last_sequence();

@@ -279,15 +279,15 @@ fn idle_producers_expire_but_not_in_a_transaction() {
 }
 
 #[test]
-fn snapshot_reads_back_with_the_last_batch_and_open_transactions() {
+fn snapshot_reads_back_with_all_batches_and_open_transactions() {
     let mut state = state();
     for index in 0..3 {
         append(&mut state, &txn_data(4, index, 10 + i64::from(index), 1)).unwrap();
     }
     let bytes = encode_snapshot(state.entries());
-    assert_eq!(bytes.len(), 10 + 46);
+    assert_eq!(bytes.len(), 10 + 3 * 46);
     let entries = decode_snapshot(&bytes).unwrap();
-    assert_eq!(entries[0].batches().count(), 1);
+    assert!(entries.iter().eq(state.entries()));
     let mut loaded = self::state();
     loaded.load_snapshot(13, entries, NOW);
     assert_eq!(loaded.summaries(), state.summaries());

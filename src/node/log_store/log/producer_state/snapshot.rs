@@ -1,4 +1,9 @@
-//! The format of a producer `.snapshot` file. As in Kafka, it holds only each producer's last batch. Pure.
+//! The format of a producer `.snapshot` file. Pure.
+//!
+//! An entry has room for one batch, and Kafka writes only each producer's last one. But a client may retry
+//! the four before it too, which retention or compaction may have taken from the log by then. So Kavka writes
+//! an entry for each remembered batch, oldest first. A reader that expects one entry for each producer, as
+//! Kafka does, lets a later one replace an earlier one, and so ends with the state that it would have had.
 
 use bytes::Buf;
 
@@ -28,23 +33,37 @@ pub enum CorruptSnapshot {
 
 pub fn encode_snapshot<'a>(entries: impl Iterator<Item = &'a ProducerStateEntry>) -> Vec<u8> {
     let mut bytes = vec![0u8; ENTRIES_AT];
-    let mut count = 0i32;
     for entry in entries {
-        count += 1;
-        bytes.extend_from_slice(&entry.producer_id.to_be_bytes());
-        bytes.extend_from_slice(&entry.producer_epoch.to_be_bytes());
-        bytes.extend_from_slice(&entry.last_sequence().to_be_bytes());
-        bytes.extend_from_slice(&entry.last_data_offset().to_be_bytes());
-        bytes.extend_from_slice(&entry.last_offset_delta().to_be_bytes());
-        bytes.extend_from_slice(&entry.last_timestamp.to_be_bytes());
-        bytes.extend_from_slice(&entry.coordinator_epoch.to_be_bytes());
-        bytes.extend_from_slice(&entry.txn_first_offset.to_be_bytes());
+        for batch in entry.batches.older() {
+            // Kafka skips each entry that has expired, so no entry may outlive the producer's last one.
+            let timestamp = batch.timestamp.min(entry.last_timestamp);
+            encode_entry(&mut bytes, entry, BatchMetadata { timestamp, ..*batch });
+        }
+        let last_batch = BatchMetadata {
+            last_sequence: entry.last_sequence(),
+            last_offset: entry.last_data_offset(),
+            offset_delta: entry.last_offset_delta(),
+            timestamp: entry.last_timestamp,
+        };
+        encode_entry(&mut bytes, entry, last_batch);
     }
+    let count = ((bytes.len() - ENTRIES_AT) / SNAPSHOT_ENTRY_SIZE) as i32;
     bytes[VERSION_AT..CRC_AT].copy_from_slice(&SNAPSHOT_VERSION.to_be_bytes());
     bytes[COUNT_AT..ENTRIES_AT].copy_from_slice(&count.to_be_bytes());
     let crc = crc32c::crc32c(&bytes[COUNT_AT..]);
     bytes[CRC_AT..COUNT_AT].copy_from_slice(&crc.to_be_bytes());
     bytes
+}
+
+fn encode_entry(bytes: &mut Vec<u8>, producer: &ProducerStateEntry, batch: BatchMetadata) {
+    bytes.extend_from_slice(&producer.producer_id.to_be_bytes());
+    bytes.extend_from_slice(&producer.producer_epoch.to_be_bytes());
+    bytes.extend_from_slice(&batch.last_sequence.to_be_bytes());
+    bytes.extend_from_slice(&batch.last_offset.to_be_bytes());
+    bytes.extend_from_slice(&batch.offset_delta.to_be_bytes());
+    bytes.extend_from_slice(&batch.timestamp.to_be_bytes());
+    bytes.extend_from_slice(&producer.coordinator_epoch.to_be_bytes());
+    bytes.extend_from_slice(&producer.txn_first_offset.to_be_bytes());
 }
 
 pub fn decode_snapshot(bytes: &[u8]) -> Result<Vec<ProducerStateEntry>, CorruptSnapshot> {
@@ -64,7 +83,14 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<Vec<ProducerStateEntry>, CorruptS
         return Err(CorruptSnapshot::Length);
     }
     let (entries, _) = entries.as_chunks::<SNAPSHOT_ENTRY_SIZE>();
-    Ok(entries.iter().map(|entry| decode_entry(entry)).collect())
+    let mut producers: Vec<ProducerStateEntry> = Vec::new();
+    for entry in entries.iter().map(|entry| decode_entry(entry)) {
+        match producers.last_mut() {
+            Some(producer) if producer.producer_id == entry.producer_id => producer.update(&entry),
+            _ => producers.push(entry),
+        }
+    }
+    Ok(producers)
 }
 
 /// `bytes` must be one whole entry.

@@ -774,7 +774,34 @@ fn producers_are_known_after_a_clean_start_that_builds_an_index_anew() {
 }
 
 #[test]
-fn all_batches_in_flight_are_duplicates_after_a_start_from_a_snapshot() {
+fn all_batches_in_flight_are_duplicates_after_a_start_even_if_they_were_deleted() {
+    retries_after_a_start(|_, log| {
+        log.roll().unwrap();
+        log.append_as_leader(&batch(1, 50, NOW), 0, AppendOrigin::Client, NOW)
+            .unwrap();
+        log.update_high_watermark(log.log_end_offset());
+        log.maybe_increment_log_start_offset(log.log_end_offset() - 1)
+            .unwrap();
+        assert!(log.delete_old_segments(NOW).unwrap() > 0);
+    });
+}
+
+#[test]
+fn all_batches_in_flight_are_duplicates_after_a_start_from_a_snapshot_of_kafka() {
+    retries_after_a_start(|disk, log| {
+        log.roll().unwrap();
+        // Of each producer's five entries, Kafka would have written the last.
+        let path = path_of(log.log_end_offset(), FileKind::ProducerSnapshot);
+        let ours = disk.read(&path).unwrap();
+        let entries: Vec<_> = ours[10..].chunks(46).skip(4).step_by(5).collect();
+        let body = [&(entries.len() as i32).to_be_bytes(), &entries.concat()[..]].concat();
+        let theirs = [&ours[..2], &crc32c::crc32c(&body).to_be_bytes(), &body].concat();
+        let file = disk.open(&path, OpenMode::CreateTruncate).unwrap();
+        file.write_all_at(&theirs, 0).unwrap();
+    });
+}
+
+fn retries_after_a_start(before_the_stop: impl Fn(&SimDisk, &UnifiedLog)) {
     let append = |log: &UnifiedLog, producer_id: i64, base_sequence: i32| {
         let mut builder = BatchBuilder::new(BatchOptions {
             producer_id,
@@ -794,6 +821,7 @@ fn all_batches_in_flight_are_duplicates_after_a_start_from_a_snapshot() {
             append(&log, other, sequence).unwrap();
         }
     }
+    before_the_stop(&disk, &log);
     drop(log);
     manager.shutdown(1).unwrap();
     let (_manager, log) = load(&disk).unwrap();

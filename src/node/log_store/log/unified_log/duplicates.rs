@@ -1,14 +1,12 @@
 //! Recognizes a retried batch that the producer state has forgotten.
 //!
-//! A producer snapshot holds only the last batch of each producer, so a restart or a truncation forgets the
-//! four before it. Apache Kafka rarely misses them, because it appends a connection's next batch only after
-//! it has answered the previous one. Kavka appends all batches in flight while the first waits for the
-//! followers. After a crash the producer retries them all, and OUT_OF_ORDER_SEQUENCE_NUMBER for the first one
-//! would be fatal for it.
+//! A producer snapshot that Apache Kafka or Kavka 0.4.0 wrote holds only the last batch of each producer, so
+//! a start from it forgets the four before it. A producer retries all its batches in flight, and after
+//! OUT_OF_ORDER_SEQUENCE_NUMBER for the first one it would fail, or write that batch again.
 
+use crate::UnifiedLog;
 use crate::producer_state::{BatchMetadata, ProducerStateEntry};
 use crate::segment::floor_segment;
-use crate::{LogAppendInfo, UnifiedLog};
 use kavka_record::BatchHeader;
 
 /// This bounds the time for which one request holds the writer lock.
@@ -31,7 +29,7 @@ impl UnifiedLog {
     }
 
     /// If `batch` may be a retry of a forgotten one, this returns the offset below which that would lie.
-    pub fn forgotten_below(&self, batch: &BatchHeader) -> Option<i64> {
+    pub(super) fn forgotten_below(&self, batch: &BatchHeader) -> Option<i64> {
         let writer = self.writer.lock();
         writer
             .producer_state
@@ -39,7 +37,7 @@ impl UnifiedLog {
             .forgotten_below(batch)
     }
 
-    pub fn is_retry_of(batch: &BatchHeader, original: &BatchHeader) -> bool {
+    fn is_retry_of(batch: &BatchHeader, original: &BatchHeader) -> bool {
         let identity = |it: &BatchHeader| {
             (
                 it.producer_id,
@@ -49,18 +47,6 @@ impl UnifiedLog {
             )
         };
         identity(batch) == identity(original)
-    }
-
-    /// The result of appending a retry of `original`.
-    pub fn duplicate_of(&self, original: &BatchHeader, leader_epoch: i32) -> LogAppendInfo {
-        LogAppendInfo {
-            duplicate: true,
-            first_offset: original.base_offset,
-            last_offset: original.last_offset(),
-            last_leader_epoch: leader_epoch,
-            log_append_time: original.max_timestamp,
-            ..self.nothing_appended()
-        }
     }
 
     /// Batches can only be walked forwards, so this walks windows of doubling size, from `end_offset` back.

@@ -17,7 +17,6 @@
 //! | `follower` | applies what the fetcher got from the leader |
 //! | `replacement` | fetches the log anew, after damage or when `missed_compaction` says so |
 //! | `tiered` | reads, offsets and the new beginning of a follower, where remote storage is concerned |
-//! | `tiered_duplicates` | recognizes the retry of a batch that only remote storage has |
 //! | `refill` | gives the log its remote records back, after tiering was switched off |
 //! | `health` | gathers the facts by which `handover` decides |
 //! | `future_log` | copies the log to another log directory |
@@ -54,7 +53,6 @@ mod refill;
 mod refused_batches;
 mod replacement;
 mod tiered;
-mod tiered_duplicates;
 mod unsynced_appends;
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};

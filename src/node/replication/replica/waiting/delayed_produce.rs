@@ -204,8 +204,6 @@ struct RequestWork {
     spent: u64,
     /// An append has had to wait for the disk.
     has_waited: bool,
-    /// When its searches for retried batches in remote storage give up.
-    search_deadline: Option<Instant>,
     /// When it stops waiting for schemas.
     schema_deadline: Option<Instant>,
 }
@@ -524,7 +522,7 @@ impl ReplicaManager {
                 return (AppendResult::refused(error, None), None);
             }
         };
-        let (mut appended, syncing) = loop {
+        let (appended, syncing) = loop {
             let (appended, syncing) = self
                 .validate_and_append(&partition, &records, required_acks, &mut admission, work)
                 .await;
@@ -538,10 +536,6 @@ impl ReplicaManager {
                 _ => break (appended, syncing),
             }
         };
-        if let Err(ReplicaError::Log(LogError::OutOfOrderSequence { .. })) = appended {
-            let search = partition.find_tiered_duplicate(&records, &mut work.search_deadline);
-            appended = Box::pin(search).await.unwrap_or(appended);
-        }
         // Any other batch comes again, or was counted before.
         let counts = match &appended {
             Ok(info) => !info.duplicate,
