@@ -123,7 +123,7 @@ fn to_absent_brokers(case: &Case<'_>, moves: &Moves) -> Option<Finding> {
 }
 
 fn slow(case: &Case<'_>, moves: &Moves) -> Option<Finding> {
-    let (mut partitions, mut behind, mut oldest_ms) = (BTreeSet::new(), 0_i64, None);
+    let (mut partitions, mut behind, mut oldest_ms) = (BTreeSet::new(), Some(0_i64), None);
     for reported in case
         .reported()
         .filter(|reported| case.is_overdue(reported.age_ms))
@@ -137,24 +137,31 @@ fn slow(case: &Case<'_>, moves: &Moves) -> Option<Finding> {
             && let Some((partition, _)) = moves.get_key_value(&partition.into())
         {
             partitions.insert(partition);
-            behind = behind.saturating_add(records_behind.unwrap_or(0));
+            behind = behind
+                .zip(*records_behind)
+                .map(|(sum, more)| sum.saturating_add(more));
             oldest_ms = oldest_ms.max(reported.age_ms);
         }
     }
     // There is no age if no move is overdue.
     let oldest_ms = oldest_ms?;
     let partitions = Vec::from_iter(partitions);
-    let finding = stuck(
-        &partitions,
-        &format!("has not ended, and {behind} records are left to copy"),
-    )
-    .since(Some(oldest_ms));
+    let (state, condition) = match behind {
+        Some(behind) => (
+            format!("has not ended, and {behind} records are left to copy"),
+            "Wait while that number falls. If it does not,",
+        ),
+        None => (
+            "waits for a new replica that has not begun to fetch".to_owned(),
+            "Check again in a minute. If it still waits,",
+        ),
+    };
+    let finding = stuck(&partitions, &state).since(Some(oldest_ms));
     let removals = throttle_removals(case);
     let step = if removals.is_empty() {
-        "Wait while that number falls. If it does not, look at the log, the disk and the network of the \
-         brokers that receive."
+        format!("{condition} look at the log, the disk and the network of the brokers that receive.")
     } else {
-        "Wait while that number falls. If it does not, the throttle is too low. Remove it:"
+        format!("{condition} the throttle is too low. Remove it:")
     };
     let mut finding = finding.step(step);
     for command in removals {

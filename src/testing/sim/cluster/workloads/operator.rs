@@ -3,7 +3,8 @@
 //!
 //! The operator trusts the advice, and takes the first step of a finding that has commands. What other steps
 //! ask for, such as starting a broker, the faults do when they end. So a step with a condition, such as "If
-//! it is gone for good", is never taken. No step may cost a record that some disk or the store still has.
+//! it is gone for good", is taken only for a stuck move or stuck followers. No step may cost a record that
+//! some disk or the store still has.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
