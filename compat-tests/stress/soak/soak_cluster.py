@@ -69,8 +69,10 @@ PROPERTIES: Mapping[str, object] = {
     "transaction.state.log.num.partitions": 3,
     "transactional.id.expiration.ms": EXPIRY_SECONDS * 1000,
     "transaction.remove.expired.transaction.cleanup.interval.ms": 2000,
-    # Clients. Fetch sessions never expire, so their cache must be full before the second third.
+    # Clients. Fetch sessions, past clients and recent changes never expire, so their tables must be full
+    # before the second third.
     "max.incremental.fetch.session.cache.slots": 16,
+    "kavka.activity.max.bytes": 128 << 10,
     "kavka.quota.expiration.ms": EXPIRY_SECONDS * 1000,
     "connections.max.idle.ms": IDLE_SECONDS * 1000,
     "inter.broker.listener.name": "PLAINTEXT",

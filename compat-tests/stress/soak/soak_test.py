@@ -32,6 +32,9 @@ FAILURES_SHOWN_MAX = 3
 # Leaders return to their places only after some minutes, and the machine's disk may fill for other reasons.
 NO_ALARMS = {"lopsided_leaders", "disk_nearly_full", "disk_filling"}
 
+# Hours of churn would not fill these files, so they are held to their bounds and left out of the level.
+FILE_BYTES_MAX = {".kavka_changes": 16 << 20, ".kavka_journal": 128 << 20}
+
 # The values of each holder and measure, in each third.
 Samples = dict[tuple[str, str], tuple[list[float], ...]]
 
@@ -86,7 +89,11 @@ def disk_kib(folder: Path) -> float:
     for parent, folders, files in os.walk(folder):
         for name in folders + files:
             with contextlib.suppress(FileNotFoundError):
-                blocks += os.stat(f"{parent}/{name}").st_blocks
+                status = os.stat(f"{parent}/{name}")
+                if name in FILE_BYTES_MAX:
+                    assert status.st_size <= FILE_BYTES_MAX[name], f"{name} has {status.st_size} bytes"
+                else:
+                    blocks += status.st_blocks
     return blocks / 2
 
 

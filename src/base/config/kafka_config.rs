@@ -130,6 +130,7 @@ typed_fields! {
     internal_metadata_delete_delay_millis: i64,
     internal_metadata_log_segment_bytes: Option<i32>,
     internal_metadata_max_batch_size_in_bytes: i32,
+    kavka_activity_max_bytes: i32,
     kavka_auto_format_enable: Option<bool>,
     kavka_durable_acks_enable: bool,
     kavka_fast_failover_enable: bool,

@@ -235,6 +235,7 @@ pub const ACTED_ON: &[&str] = &[
     // Client metrics
     "telemetry.max.bytes",
     // kavka's own
+    "kavka.activity.max.bytes",
     "kavka.audit.file",
     "kavka.audit.max.bytes",
     "kavka.audit.user.max.bytes.per.day",

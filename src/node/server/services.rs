@@ -133,7 +133,8 @@ fn build_broker(
 
 fn client_table(node: &NodeEnvironment, cache: MetadataCache) -> Arc<ClientTable> {
     let topic_exists = move |topic: &str| cache.load().topics.by_name(topic).is_some();
-    ClientTable::new(node.clock.machine().clone(), topic_exists)
+    let bytes_max = node.config.kavka_activity_max_bytes.unsigned_abs() as usize;
+    ClientTable::new(node.clock.machine().clone(), bytes_max, topic_exists)
 }
 
 fn marker_writer(

@@ -22,7 +22,9 @@ impl Clock for SetClock {
 
 #[test]
 fn connection_with_endless_groups_stays_bounded_and_its_topics_stay_known() {
-    let table = ClientTable::new(Arc::new(SetClock(1000.into())), |topic| topic == "orders");
+    let table = ClientTable::new(Arc::new(SetClock(1000.into())), 16 << 20, |topic| {
+        topic == "orders"
+    });
     let open = OpenTally::new(&table, 7);
     open.0.count_request(2000, || false);
     for topic in ["orders", "deleted"] {
@@ -47,7 +49,7 @@ fn connection_with_endless_groups_stays_bounded_and_its_topics_stay_known() {
 #[test]
 fn growth_tells_leaked_closed_and_replaced_connections_apart_and_ends() {
     let clock = Arc::new(SetClock(0.into()));
-    let table = ClientTable::new(clock.clone(), |_| true);
+    let table = ClientTable::new(clock.clone(), 16 << 20, |_| true);
     let (mut leaked, mut pool, mut last_id) = (Vec::new(), std::collections::VecDeque::new(), 0);
     for second in 1..=100 {
         let now_ms = second * 1000;

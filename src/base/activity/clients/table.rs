@@ -16,7 +16,6 @@ use kavka_concepts::activity::clients::{
 use kavka_io::clock::Clock;
 use kavka_security::sasl::scram::CredentialId;
 
-const PAST_BYTES_MAX: usize = 16 << 20;
 /// What an application takes besides its names, topics and groups.
 const APPLICATION_BYTES: usize = 1024;
 /// A connection counts as unused after this time without a request.
@@ -26,6 +25,7 @@ const UNFIT_MS: i64 = 600_000;
 
 pub struct ClientTable {
     started_ms: i64,
+    past_bytes_max: usize,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) origins: Mutex<Origins>,
     topic_exists: Box<dyn Fn(&str) -> bool + Send + Sync>,
@@ -49,10 +49,12 @@ struct TableState {
 impl ClientTable {
     pub fn new(
         clock: Arc<dyn Clock>,
+        past_bytes_max: usize,
         topic_exists: impl Fn(&str) -> bool + Send + Sync + 'static,
     ) -> Arc<Self> {
         Arc::new(Self {
             started_ms: clock.now_ms(),
+            past_bytes_max,
             clock,
             origins: Mutex::default(),
             topic_exists: Box::new(topic_exists),
@@ -83,7 +85,7 @@ impl ClientTable {
         let bytes_before = past.bytes;
         Arc::make_mut(past).add(counts);
         state.past_bytes += past.bytes - bytes_before;
-        if state.past_bytes > PAST_BYTES_MAX {
+        if state.past_bytes > self.past_bytes_max {
             self.make_room(state);
         }
     }
@@ -96,7 +98,7 @@ impl ClientTable {
             bytes: bytes_of(id) + counts.bytes,
         });
         let forgotten = Arc::make_mut(&mut state.forgotten);
-        for id in to_forget(entries, PAST_BYTES_MAX) {
+        for id in to_forget(entries, self.past_bytes_max) {
             if let Some(counts) = state.past.remove(&id) {
                 state.past_bytes -= bytes_of(&id) + counts.bytes;
                 state.forgotten_until_ms = state.forgotten_until_ms.max(counts.requests.last_ms);

@@ -23,7 +23,6 @@ use kavka_telemetry::{info, log_output};
 
 const BYTES_MAX: &str = "kavka.audit.max.bytes";
 const USER_BYTES_MAX: &str = "kavka.audit.user.max.bytes.per.day";
-const RECENT_CHANGES_BYTES_MAX: usize = 16 << 20;
 const RECENT_LOGINS_BYTES_MAX: usize = 8 << 20;
 pub const VALUES_MAX: usize = 200;
 const VALUE_BYTES_MAX: usize = 1024;
@@ -36,6 +35,7 @@ pub struct AuditSettings {
     file: Option<String>,
     bytes_max: u64,
     user_bytes_per_day: u64,
+    changes_bytes_max: usize,
     changes_file: Option<ChangesFile>,
 }
 
@@ -47,6 +47,7 @@ impl AuditSettings {
         file: None,
         bytes_max: 1 << 30,
         user_bytes_per_day: 32 << 20,
+        changes_bytes_max: 16 << 20,
         changes_file: None,
     };
 
@@ -62,6 +63,7 @@ impl AuditSettings {
             file: file.filter(|path| !path.is_empty()).map(str::to_owned),
             bytes_max: config.get::<i64>(BYTES_MAX)?.unsigned_abs(),
             user_bytes_per_day: config.get::<i64>(USER_BYTES_MAX)?.unsigned_abs(),
+            changes_bytes_max: config.kavka_activity_max_bytes.unsigned_abs() as usize,
             changes_file: Some(changes_file),
         })
     }
@@ -106,7 +108,7 @@ impl AuditTrail {
         if let Some(mut file) = settings.changes_file.take() {
             let complete_since_ms = file.complete_since_ms.unwrap_or(i64::MAX).min(clock.now_ms());
             let found = std::mem::take(&mut file.found);
-            *changes.lock() = RecentEvents::restored(found, complete_since_ms, RECENT_CHANGES_BYTES_MAX);
+            *changes.lock() = RecentEvents::restored(found, complete_since_ms, settings.changes_bytes_max);
             keeper = Some(Keeper::start(file, changes.clone(), clock.clone())?);
         }
         let losses = Losses::new(clock.clone());
@@ -147,7 +149,7 @@ impl AuditTrail {
         let (recent, bytes_max) = match is_login(&event) {
             true if self.file.is_none() => return,
             true => (&self.logins, RECENT_LOGINS_BYTES_MAX),
-            false => (&*self.changes, RECENT_CHANGES_BYTES_MAX),
+            false => (&*self.changes, self.settings.changes_bytes_max),
         };
         let names = [
             &mut event.actor.user,
