@@ -185,14 +185,21 @@ public class Load {
             consumer.subscribe(List.of("load-none"));
         }
 
-        @Override boolean writeRound() {
+        @Override boolean writeRound() throws Exception {
             var records = consumer.poll(Duration.ofMillis(500));
             if (records.isEmpty()) return false;
             for (var record : records) {
                 int next = counts.merge(new TopicPartition(record.topic(), record.partition()), 1, Integer::sum) - 1;
                 if (!record.value().equals("" + next)) throw new AssertionError("expected " + next + ": " + record);
             }
-            consumer.commitSync();
+            try {
+                consumer.commitSync();
+            } catch (CommitFailedException error) {
+                // An older Apache Kafka raises the epoch when it gets a group back, and refuses the one before at once.
+                if (!error.getMessage().contains("stale member epoch")) throw error;
+                sleep(1000);
+                consumer.commitSync();
+            }
             return true;
         }
 

@@ -78,10 +78,14 @@ class SlowMoves:
         ask_any([cluster[2]], "AlterReplicaLogDirs", 2, dirs=[move])
         reassign(cluster, topic, [2, 3])
 
+    def expect_unfinished_on(self, node: Node) -> None:
+        if node.id == 2:
+            assert folders(node, f"{self.topic}-0.*-future"), "the move between directories ended early"
+        if node.id == 3:
+            assert 3 not in self.cluster.partitions(self.topic)[0]["isrNodes"], "the reassignment ended early"
+
     def finish(self) -> None:
         cluster, partition = self.cluster, f"{self.topic}-0"
-        assert folders(cluster[2], f"{partition}.*-future"), "the move between directories ended early"
-        assert cluster.partitions(self.topic)[0]["isrNodes"] == [2], "the reassignment ended early"
         self._set_rate(FAST_RATE)
         cluster.wait_for_full_isr(self.topic)
         wait_for("the move to end", lambda: folders(cluster[2], partition) == [self.target / partition])
@@ -96,7 +100,8 @@ class SlowMoves:
 class OldDisks:
     """Broker 1 has a segment of Kafka 2.8 in an old message format, a stray log and a failed directory."""
 
-    FINDINGS = ("formats in old-0", "stray logs of stray-0", "would be offline", "are offline: spread-")
+    # A restart under load may set uncommitted records aside, so other stray logs may be listed first.
+    FINDINGS = ("formats in old-0", "stray logs of", " stray-0", "would be offline", "are offline: spread-")
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster, node = cluster, cluster[1]

@@ -69,7 +69,12 @@ class Takeover:
             transaction = fixtures.OpenTransaction(self.cluster, f"open-{way}")
             moves = fixtures.SlowMoves(self.cluster, f"moving-{way}")
             for node_id in order:
+                moves.expect_unfinished_on(self.cluster[node_id])
                 self.move(self.cluster[node_id], kind, node_id in killed)
+            # A starting Apache Kafka may finish a move before it has applied its throttle.
+            if kind == KAVKA:
+                for node in self.cluster.brokers:
+                    moves.expect_unfinished_on(node)
             self.clients.begin_step(f"finish the transaction and moves ({way})")
             transaction.finish()
             moves.finish()
@@ -216,10 +221,11 @@ def main() -> None:
         for version in ("4.0.0", "4.1.2", "4.2.2", "4.3.2"):
             title = f"from {version[:3]}"
             scenarios[title] = functools.partial(from_release, title, version)
-    for name, scenario in scenarios.items():
-        if selection == "all" or re.search(selection, name):
-            check("takeover", name, scenario)
-    if selection == "all":
+    chosen = [name for name in scenarios if selection == "all" or re.search(selection, name)]
+    for name in chosen:
+        check("takeover", name, scenarios[name])
+    # The releases of 4.x need no command of their own.
+    if selection and all(name in chosen or name.startswith("from 4") for name in scenarios):
         check("takeover", "every command of the page", lambda: expect(manual.never_run, set(), "not run"))
     finish()
 
