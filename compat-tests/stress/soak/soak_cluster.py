@@ -72,7 +72,7 @@ PROPERTIES: Mapping[str, object] = {
     # Clients. Fetch sessions, past clients and recent changes never expire, so their tables must be full
     # before the second third.
     "max.incremental.fetch.session.cache.slots": 16,
-    "kavka.activity.max.bytes": 128 << 10,
+    "kavka.activity.max.bytes": 1 << 20,
     "kavka.quota.expiration.ms": EXPIRY_SECONDS * 1000,
     "connections.max.idle.ms": IDLE_SECONDS * 1000,
     "inter.broker.listener.name": "PLAINTEXT",

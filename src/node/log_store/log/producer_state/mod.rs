@@ -105,7 +105,7 @@ impl ProducerState {
         self.producers.get(&producer_id).map(Box::as_ref)
     }
 
-    pub fn entries(&self) -> impl Iterator<Item = &ProducerStateEntry> {
+    pub fn entries(&self) -> impl ExactSizeIterator<Item = &ProducerStateEntry> {
         self.producers.values().map(Box::as_ref)
     }
 

@@ -297,6 +297,16 @@ fn snapshot_reads_back_with_all_batches_and_open_transactions() {
 }
 
 #[test]
+fn snapshot_of_very_many_producers_is_no_larger_than_kafkas() {
+    let mut state = state();
+    for index in 0..3 {
+        append(&mut state, &data(0, index, i64::from(index), 1)).unwrap();
+    }
+    let entries = std::iter::repeat_n(state.entry(PID).unwrap(), 100_001);
+    assert_eq!(encode_snapshot(entries).len(), 10 + 100_001 * 46);
+}
+
+#[test]
 fn snapshot_with_any_bit_flipped_or_cut_is_refused() {
     let mut state = state();
     append(&mut state, &data(0, 0, 0, 1)).unwrap();

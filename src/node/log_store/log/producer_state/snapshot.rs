@@ -19,6 +19,8 @@ const COUNT_AT: usize = 6;
 const ENTRIES_AT: usize = 10;
 
 const SNAPSHOT_ENTRY_SIZE: usize = 46;
+/// With more producers only their last batches are written, because tiered storage limits a snapshot's size.
+const PRODUCERS_WITH_ALL_BATCHES_MAX: usize = 100_000;
 
 /// Why a `.snapshot` file is not used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -31,10 +33,11 @@ pub enum CorruptSnapshot {
     Length,
 }
 
-pub fn encode_snapshot<'a>(entries: impl Iterator<Item = &'a ProducerStateEntry>) -> Vec<u8> {
+pub fn encode_snapshot<'a>(entries: impl ExactSizeIterator<Item = &'a ProducerStateEntry>) -> Vec<u8> {
     let mut bytes = vec![0u8; ENTRIES_AT];
+    let has_all_batches = entries.len() <= PRODUCERS_WITH_ALL_BATCHES_MAX;
     for entry in entries {
-        for batch in entry.batches.older() {
+        for batch in entry.batches.older().filter(|_| has_all_batches) {
             // Kafka skips each entry that has expired, so no entry may outlive the producer's last one.
             let timestamp = batch.timestamp.min(entry.last_timestamp);
             encode_entry(&mut bytes, entry, BatchMetadata { timestamp, ..*batch });

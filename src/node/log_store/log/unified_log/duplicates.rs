@@ -1,8 +1,9 @@
 //! Recognizes a retried batch that the producer state has forgotten.
 //!
-//! A producer snapshot that Apache Kafka or Kavka 0.4.0 wrote holds only the last batch of each producer, so
-//! a start from it forgets the four before it. A producer retries all its batches in flight, and after
-//! OUT_OF_ORDER_SEQUENCE_NUMBER for the first one it would fail, or write that batch again.
+//! A producer snapshot that Apache Kafka or Kavka 0.4.0 wrote holds only the last batch of each producer,
+//! and so does one of very many producers. A start from it forgets the four batches before that. A producer
+//! retries all its batches in flight, and after OUT_OF_ORDER_SEQUENCE_NUMBER for the first one it would fail,
+//! or write that batch again.
 
 use crate::UnifiedLog;
 use crate::producer_state::{BatchMetadata, ProducerStateEntry};
