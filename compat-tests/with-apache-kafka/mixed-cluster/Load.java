@@ -195,7 +195,7 @@ public class Load {
             try {
                 consumer.commitSync();
             } catch (CommitFailedException error) {
-                // An older Apache Kafka raises the epoch when it gets a group back, and refuses the one before at once.
+                // An older Apache Kafka refuses a commit that has raced with a new epoch, and asks for a retry.
                 if (!error.getMessage().contains("stale member epoch")) throw error;
                 sleep(1000);
                 consumer.commitSync();

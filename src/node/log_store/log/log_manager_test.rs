@@ -15,7 +15,7 @@ use crate::LogStanding;
 use kavka_concepts::TopicPartition;
 use kavka_config::LogConfig;
 use kavka_io::clock::{Clock, MonotonicMs};
-use kavka_io::disk::{Disk, SystemDisk};
+use kavka_io::disk::{Disk, OpenMode, SystemDisk};
 use kavka_io::sim_disk::{SimDisk, SimOperation};
 use kavka_io::stalling_disk::{StallingCall, StallingDisk};
 use kavka_record::{BatchBuilder, BatchOptions};
@@ -77,6 +77,20 @@ pub(crate) fn batch(count: usize, size: usize, timestamp: i64) -> Bytes {
         builder.append(timestamp + index as i64, None, Some(&value), &[]);
     }
     builder.build().unwrap()
+}
+
+/// Leaves a producer snapshot with only the last entry of each producer.
+pub(crate) fn roll_as_kafka(disk: &SimDisk, log: &UnifiedLog) {
+    log.roll().unwrap();
+    let path = log.dir().join(format!("{:020}.snapshot", log.log_end_offset()));
+    let ours = disk.read(&path).unwrap();
+    let by_producer = BTreeMap::from_iter(ours[10..].chunks(46).map(|entry| (&entry[..8], entry)));
+    let mut body = (by_producer.len() as i32).to_be_bytes().to_vec();
+    body.extend(by_producer.into_values().flatten());
+    let theirs = [&ours[..2], &crc32c::crc32c(&body).to_be_bytes(), &body].concat();
+    let file = disk.open(&path, OpenMode::CreateTruncate).unwrap();
+    file.write_all_at(&theirs, 0).unwrap();
+    file.sync_data().unwrap();
 }
 
 /// A checkpoint's text as Apache Kafka would write it, after a check of its checksum.

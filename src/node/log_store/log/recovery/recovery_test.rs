@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use super::*;
 use crate::dirs::inventory::inventory_name;
 use crate::dirs::partition_files::{FileKind, file_name};
-use crate::log_manager_test::{TestClock, batch, config_with, open_manager};
+use crate::log_manager_test::{TestClock, batch, config_with, open_manager, roll_as_kafka};
 use crate::{AppendOrigin, FetchIsolation, LogManager, LogStanding};
 use kavka_io::disk::{Disk, OpenMode};
 use kavka_io::sim_disk::{SimDisk, SimOperation};
@@ -788,17 +788,7 @@ fn all_batches_in_flight_are_duplicates_after_a_start_even_if_they_were_deleted(
 
 #[test]
 fn all_batches_in_flight_are_duplicates_after_a_start_from_a_snapshot_of_kafka() {
-    retries_after_a_start(|disk, log| {
-        log.roll().unwrap();
-        // Of each producer's five entries, Kafka would have written the last.
-        let path = path_of(log.log_end_offset(), FileKind::ProducerSnapshot);
-        let ours = disk.read(&path).unwrap();
-        let entries: Vec<_> = ours[10..].chunks(46).skip(4).step_by(5).collect();
-        let body = [&(entries.len() as i32).to_be_bytes(), &entries.concat()[..]].concat();
-        let theirs = [&ours[..2], &crc32c::crc32c(&body).to_be_bytes(), &body].concat();
-        let file = disk.open(&path, OpenMode::CreateTruncate).unwrap();
-        file.write_all_at(&theirs, 0).unwrap();
-    });
+    retries_after_a_start(roll_as_kafka);
 }
 
 fn retries_after_a_start(before_the_stop: impl Fn(&SimDisk, &UnifiedLog)) {

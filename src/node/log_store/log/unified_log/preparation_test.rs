@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::thread;
 
 use super::PlannedAppend;
-use crate::log_manager_test::{TestClock, batch, config_with, open_manager};
+use crate::log_manager_test::{TestClock, batch, config_with, open_manager, roll_as_kafka};
 use crate::lost_data_test::{NOW, TestNode};
 use crate::{AppendOrigin, LogError, LogStanding, UnifiedLog};
 use kavka_concepts::TopicPartition;
@@ -75,6 +75,7 @@ fn retry_may_wait_if_it_has_to_search_the_log() {
             .append_as_leader(batch, 0, AppendOrigin::Client, NOW)
             .unwrap();
     }
+    roll_as_kafka(&node.disk, &node.log);
     let node = node.restart();
     node.log.prepare_append(&plan_at(NOW));
     let may_wait = batches.map(|it| node.log.append_may_wait(&PlannedAppend::of(&it)));
