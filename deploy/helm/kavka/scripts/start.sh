@@ -74,10 +74,11 @@ done &
 # each upgrade as an install. So the pod that founds the quorum stores the mode in the cluster, where it stays.
 store_first_healing_mode() {
   local mark=$data/.kavka_just_founded stored
+  local checkpoint=$data/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint
   if $has_new_volume; then
     until [ -e "$data/meta.properties" ]; do sleep 1 || true; done
-    # A controller that joins a quorum is formatted without voters.
-    if grep -qsF "$host" "$data/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint"; then
+    # A controller that joins a quorum is formatted without voters. The image's `grep -F` stops at a zero byte.
+    if [[ $(tr -d '\0' 2>/dev/null <"$checkpoint") == *"$host"* ]]; then
       touch "$mark"
     fi
   fi
