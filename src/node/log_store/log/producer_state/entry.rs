@@ -194,7 +194,7 @@ impl ProducerStateEntry {
     /// this returns the offset below which the original would lie. For example, a restart has left only the
     /// batch with the sequences 40 to 49. A batch of the same epoch that begins at 30 may then be a retry.
     /// One at 50 is simply the next.
-    pub fn forgotten_below(&self, batch: &BatchHeader) -> Option<i64> {
+    pub(crate) fn forgotten_below(&self, batch: &BatchHeader) -> Option<i64> {
         let oldest = self.batches().next()?;
         let is_next = decrement_sequence(batch.base_sequence, 1) == self.last_sequence();
         if is_next || batch.producer_epoch != self.producer_epoch {
