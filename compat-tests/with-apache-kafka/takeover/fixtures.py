@@ -82,7 +82,7 @@ class SlowMoves:
         if node.id == 2:
             assert folders(node, f"{self.topic}-0.*-future"), "the move between directories ended early"
         if node.id == 3:
-            assert 3 not in self.cluster.partitions(self.topic)[0]["isrNodes"], "the reassignment ended early"
+            assert self.cluster.partitions(self.topic)[0]["isrNodes"] == [2], "the reassignment ended early"
 
     def finish(self) -> None:
         cluster, partition = self.cluster, f"{self.topic}-0"
