@@ -1,9 +1,12 @@
 //! The format of a producer `.snapshot` file. Pure.
 //!
-//! An entry has room for one batch, and Kafka writes only each producer's last one. But a client may retry
-//! the four before it too, which retention or compaction may have taken from the log by then. So Kavka writes
-//! an entry for each remembered batch, oldest first. A reader that expects one entry for each producer, as
-//! Kafka does, lets a later one replace an earlier one, and so ends with the state that it would have had.
+//! An entry has room for one batch, and Kafka writes only each producer's last one. It rarely misses the four
+//! before it, because it appends a connection's next batch only after it has answered the previous one. Kavka
+//! appends all batches in flight while the first waits for the followers. After a crash the producer retries
+//! them all, and retention or compaction may have taken some from the log by then.
+//!
+//! So Kavka writes an entry for each remembered batch, oldest first. A reader that expects one entry for each
+//! producer, as Kafka does, lets a later one replace an earlier one, and so ends with its usual state.
 
 use bytes::Buf;
 
