@@ -5,7 +5,7 @@
 //! used instead.
 
 use std::io;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -40,8 +40,8 @@ impl PartitionFiles {
         Ok(())
     }
 
-    /// Loads the newest intact snapshot. If there is none, the state is empty at `log_start_offset`.
-    fn load_latest_snapshot(&self, state: &mut ProducerState, log_start_offset: i64) -> Result<(), LogError> {
+    /// Loads the newest intact snapshot. If there is none, the state is empty at `first_offset`.
+    fn load_latest_snapshot(&self, state: &mut ProducerState, first_offset: i64) -> Result<(), LogError> {
         while let Some(offset) = state.snapshots().last().copied() {
             let path = self.path_of(offset, FileKind::ProducerSnapshot);
             let reason = match self.disk().read(&path).map(|bytes| decode_snapshot(&bytes)) {
@@ -59,7 +59,7 @@ impl PartitionFiles {
             warn!("removing the producer snapshot {}: {reason}", path.display());
             self.remove_snapshot(state, offset)?;
         }
-        state.start_empty(log_start_offset);
+        state.start_empty(first_offset);
         Ok(())
     }
 
@@ -72,10 +72,13 @@ impl PartitionFiles {
         segments: &[Arc<LogSegment>],
         offsets: Range<i64>,
     ) -> Result<(), LogError> {
-        self.rewind_to_snapshot(state, &offsets)?;
+        // Kafka begins at the log start, and then stores the retry of a deleted batch a second time.
+        let first_offset = (segments.first()).map_or(offsets.start, |it| it.base_offset().min(offsets.start));
+        self.rewind_to_snapshot(state, first_offset..=offsets.end)?;
         // Kafka skips the replay if the state was empty, but that can miss a transaction. Say that a producer
         // committed and then expired. If a truncation cuts its marker, its transaction is open again.
         self.replay_with_snapshots(state, segments, offsets.end)?;
+        state.on_log_start_offset_incremented(offsets.start);
         self.snapshot_at(state, offsets.end)
     }
 
@@ -105,21 +108,22 @@ impl PartitionFiles {
         Ok(())
     }
 
-    /// Removes the snapshots that lie outside of the log's `offsets`. A snapshot covers the records below its
-    /// offset, so one at the log's start counts as outside, and one at the end does not. The state then goes
-    /// back to the newest snapshot that is left, unless the state already stands at the log's end.
-    fn rewind_to_snapshot(&self, state: &mut ProducerState, offsets: &Range<i64>) -> Result<(), LogError> {
+    /// Removes the snapshots that lie outside of `offsets`. The state then goes back to the newest snapshot
+    /// that is left, unless it already stands at the end.
+    fn rewind_to_snapshot(
+        &self,
+        state: &mut ProducerState,
+        offsets: RangeInclusive<i64>,
+    ) -> Result<(), LogError> {
         for offset in state.snapshots().clone() {
-            if offset > offsets.end || offset <= offsets.start {
+            if !offsets.contains(&offset) {
                 self.remove_snapshot(state, offset)?;
             }
         }
-        if offsets.end == state.map_end_offset() {
-            // The state is current, but it may still refer to a removed snapshot or to deleted markers.
-            state.on_log_start_offset_incremented(offsets.start);
+        if *offsets.end() == state.map_end_offset() {
             return Ok(());
         }
-        self.load_latest_snapshot(state, offsets.start)
+        self.load_latest_snapshot(state, *offsets.start())
     }
 
     /// Replays the batches from the state's map end offset up to `end_offset`. It writes a snapshot before

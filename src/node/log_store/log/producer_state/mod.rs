@@ -332,10 +332,10 @@ impl ProducerState {
     }
 
     /// Forgets all producers, before the log is replayed from its start.
-    pub(crate) fn start_empty(&mut self, log_start_offset: i64) {
+    pub(crate) fn start_empty(&mut self, first_offset: i64) {
         self.clear();
-        self.last_snapshot_offset = log_start_offset;
-        self.map_end_offset = log_start_offset;
+        self.last_snapshot_offset = first_offset;
+        self.map_end_offset = first_offset;
     }
 
     fn clear(&mut self) {
@@ -356,7 +356,7 @@ impl ProducerState {
         // A transaction whose marker is deleted no longer holds back the last stable offset.
         self.on_high_watermark_updated(log_start_offset);
         self.map_end_offset = self.map_end_offset.max(log_start_offset);
-        self.last_snapshot_offset = self.snapshots.last().copied().unwrap_or(log_start_offset);
+        self.last_snapshot_offset = self.snapshots.last().copied().unwrap_or(0);
     }
 
     /// The offset for a new snapshot, or `None` if the last one is up to date.

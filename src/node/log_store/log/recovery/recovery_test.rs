@@ -775,15 +775,22 @@ fn producers_are_known_after_a_clean_start_that_builds_an_index_anew() {
 
 #[test]
 fn all_batches_in_flight_are_duplicates_after_a_start_even_if_they_were_deleted() {
-    retries_after_a_start(|_, log| {
-        log.roll().unwrap();
-        log.append_as_leader(&batch(1, 50, NOW), 0, AppendOrigin::Client, NOW)
-            .unwrap();
-        log.update_high_watermark(log.log_end_offset());
-        log.maybe_increment_log_start_offset(log.log_end_offset() - 1)
-            .unwrap();
-        assert!(log.delete_old_segments(NOW).unwrap() > 0);
-    });
+    // The log start comes to lie in the batches' segment, at the next one's base, inside that, or at the end.
+    for (rolls, later_records, kept) in [(0, 1, 1), (1, 1, 1), (1, 2, 1), (1, 1, 0), (0, 0, 0)] {
+        retries_after_a_start(|_, log| {
+            for _ in 0..rolls {
+                log.roll().unwrap();
+            }
+            for _ in 0..later_records {
+                log.append_as_leader(&batch(1, 50, NOW), 0, AppendOrigin::Client, NOW)
+                    .unwrap();
+            }
+            log.update_high_watermark(log.log_end_offset());
+            log.maybe_increment_log_start_offset(log.log_end_offset() - kept)
+                .unwrap();
+            assert!(log.delete_old_segments(NOW).unwrap() > 0);
+        });
+    }
 }
 
 #[test]
@@ -802,24 +809,29 @@ fn retries_after_a_start(before_the_stop: impl Fn(&SimDisk, &UnifiedLog)) {
         builder.append(NOW + 78, None, Some(b"once"), &[]);
         log.append_as_leader(&builder.build().unwrap(), 0, AppendOrigin::Client, NOW)
     };
-    let disk = timed_log();
-    let (manager, log) = load(&disk).unwrap();
-    let mut appended = Vec::new();
-    for sequence in 1..=5 {
-        appended.push((sequence, append(&log, 7, sequence).unwrap().first_offset));
-        for other in 10..40 {
-            append(&log, other, sequence).unwrap();
+    for is_clean in [true, false] {
+        let disk = timed_log();
+        let (manager, log) = load(&disk).unwrap();
+        let mut appended = Vec::new();
+        for sequence in 1..=5 {
+            appended.push((sequence, append(&log, 7, sequence).unwrap().first_offset));
+            for other in 10..40 {
+                append(&log, other, sequence).unwrap();
+            }
         }
+        before_the_stop(&disk, &log);
+        drop(log);
+        if is_clean {
+            manager.shutdown(1).unwrap();
+        }
+        drop(manager);
+        let (_manager, log) = load(&disk).unwrap();
+        for (sequence, offset) in appended {
+            let again = append(&log, 7, sequence).unwrap();
+            assert_eq!((again.duplicate, again.first_offset), (true, offset));
+        }
+        assert!(append(&log, 7, 0).is_err(), "this batch was never written");
     }
-    before_the_stop(&disk, &log);
-    drop(log);
-    manager.shutdown(1).unwrap();
-    let (_manager, log) = load(&disk).unwrap();
-    for (sequence, offset) in appended {
-        let again = append(&log, 7, sequence).unwrap();
-        assert_eq!((again.duplicate, again.first_offset), (true, offset));
-    }
-    assert!(append(&log, 7, 0).is_err(), "this batch was never written");
 }
 
 #[test]

@@ -193,7 +193,7 @@ impl UnifiedLog {
     /// Makes the producer snapshot at `offset`, where `segments` end, whole and durable. Once these are
     /// deleted or cleaned, only that snapshot knows the open transactions. The caller holds `removal`.
     pub(super) fn secure_producers(&self, segments: &[Arc<LogSegment>], offset: i64) -> Result<(), LogError> {
-        // A recovery uses no snapshot at or below the log start.
+        // No reader can see a transaction that is open below the log start.
         if offset <= self.log_start_offset() {
             return Ok(());
         }
