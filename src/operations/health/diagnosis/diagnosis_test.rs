@@ -13,6 +13,7 @@ use crate::overview::{
 use kavka_client::Address;
 use kavka_cluster_client::admin::lag::Position;
 use kavka_cluster_client::admin::log_dirs::{LogDir, StoredReplica};
+use kavka_cluster_client::admin::reassignments::Reassignment;
 use kavka_cluster_client::admin::replica_sets::ReplicaSet;
 use kavka_cluster_client::{Node, Partition, Topic};
 use kavka_concepts::TopicPartition;
@@ -134,6 +135,37 @@ fn cause_comes_before_what_follows_from_it() {
             Kind::DiskFull,
             Kind::Offline,
             Kind::UnderReplicated
+        ]
+    );
+}
+
+#[test]
+fn move_that_has_not_begun_does_not_hide_what_is_left_of_another() {
+    let moves = [("begun", Some(7)), ("waiting", None)];
+    let troubles = moves.map(|(topic, records_behind)| TroubleKind::Move {
+        partition: (&TopicPartition::new(topic, 0)).into(),
+        broker: 2,
+        records_behind,
+    });
+    let mut leader = broker(troubles.to_vec());
+    for trouble in &mut leader.report.as_mut().unwrap().troubles {
+        trouble.since_ms = Some(-PATIENCE_MS);
+    }
+    let mut overview = cluster_of([leader, broker(Vec::new())]);
+    let reassignment = Reassignment {
+        replicas: vec![2, 1],
+        adding: vec![2],
+        removing: vec![1],
+    };
+    let moves = moves.map(|(topic, _)| (TopicPartition::new(topic, 0), reassignment.clone()));
+    overview.moves = Some(moves.into());
+    let findings = diagnosis_of(&overview).into_iter();
+    let stuck = findings.filter(|finding| finding.kind == Kind::StuckMove);
+    assert_eq!(
+        Vec::from_iter(stuck.map(|finding| finding.title)),
+        [
+            "The move of begun-0 has not ended, and 7 records are left to copy.",
+            "The move of waiting-0 waits for a new replica that has not begun to fetch."
         ]
     );
 }

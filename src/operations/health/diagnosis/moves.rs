@@ -33,7 +33,9 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         .any(|replica| replica.is_future);
     if !moves.is_empty() {
         findings.extend(to_absent_brokers(case, moves));
-        findings.extend(slow(case, moves));
+        for has_fetched in [true, false] {
+            findings.extend(slow(case, moves, has_fetched));
+        }
         let of_healer = case.moves_of_healer();
         let by_whom = match moves.keys().filter(|it| of_healer.contains(it)).count() {
             0 => String::new(),
@@ -122,8 +124,9 @@ fn to_absent_brokers(case: &Case<'_>, moves: &Moves) -> Option<Finding> {
     Some(with_cancellation(case, finding, &partitions))
 }
 
-fn slow(case: &Case<'_>, moves: &Moves) -> Option<Finding> {
-    let (mut partitions, mut behind, mut oldest_ms) = (BTreeSet::new(), Some(0_i64), None);
+/// The overdue moves whose new replicas have fetched, or those whose new replicas have not.
+fn slow(case: &Case<'_>, moves: &Moves, has_fetched: bool) -> Option<Finding> {
+    let (mut partitions, mut behind, mut oldest_ms) = (BTreeSet::new(), 0_i64, None);
     for reported in case
         .reported()
         .filter(|reported| case.is_overdue(reported.age_ms))
@@ -133,25 +136,24 @@ fn slow(case: &Case<'_>, moves: &Moves) -> Option<Finding> {
             broker,
             records_behind,
         } = reported.kind
+            && records_behind.is_some() == has_fetched
             && case.overview.is_running(*broker)
             && let Some((partition, _)) = moves.get_key_value(&partition.into())
         {
             partitions.insert(partition);
-            behind = behind
-                .zip(*records_behind)
-                .map(|(sum, more)| sum.saturating_add(more));
+            behind = behind.saturating_add(records_behind.unwrap_or(0));
             oldest_ms = oldest_ms.max(reported.age_ms);
         }
     }
     // There is no age if no move is overdue.
     let oldest_ms = oldest_ms?;
     let partitions = Vec::from_iter(partitions);
-    let (state, condition) = match behind {
-        Some(behind) => (
+    let (state, condition) = match has_fetched {
+        true => (
             format!("has not ended, and {behind} records are left to copy"),
             "Wait while that number falls. If it does not,",
         ),
-        None => (
+        false => (
             "waits for a new replica that has not begun to fetch".to_owned(),
             "Check again in a minute. If it still waits,",
         ),
