@@ -21,7 +21,8 @@ import org.apache.kafka.common.serialization.*;
  *   isr N      waits until each partition of the load has N in-sync replicas
  *   verify     stops the writers and checks that all that was acknowledged is there, once and in order
  *
- * The system property client.config may name a file with the settings for TLS and SASL.
+ * The system property client.config may name a file with the settings for TLS and SASL, and older.kafka says that
+ * an earlier release of Apache Kafka takes part.
  * Any failure ends the program with exit code 1.
  */
 public class Load {
@@ -192,15 +193,19 @@ public class Load {
                 int next = counts.merge(new TopicPartition(record.topic(), record.partition()), 1, Integer::sum) - 1;
                 if (!record.value().equals("" + next)) throw new AssertionError("expected " + next + ": " + record);
             }
+            await("a commit", this::commit);
+            return true;
+        }
+
+        boolean commit() {
             try {
                 consumer.commitSync();
+                return true;
             } catch (CommitFailedException error) {
-                // An older Apache Kafka refuses a commit that has raced with a new epoch, and asks for a retry.
-                if (!error.getMessage().contains("stale member epoch")) throw error;
-                sleep(1000);
-                consumer.commitSync();
+                // Before KIP-1251, Apache Kafka refuses a commit that has raced with a new epoch, and asks for a retry.
+                if (Boolean.getBoolean("older.kafka") && error.getMessage().contains("stale member epoch")) return false;
+                throw error;
             }
-            return true;
         }
 
         @Override void verify() {

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 
 import jvm
 import servers
-from cluster import Cluster
+from cluster import APACHE, Cluster
 from history import History
 
 JAVA_LOAD = servers.ROOT / "compat-tests/with-apache-kafka/mixed-cluster/Load.java"
@@ -18,7 +18,8 @@ class Clients:
         self._kills: dict[str, int] = {}
         self.further_waits: list[Callable[[], None]] = []
         self._history = History(cluster)
-        java = jvm.command(JAVA_LOAD, cluster.bootstrap, 3, *group_protocols, flags=cluster.client_jvm_flags)
+        flags = [*cluster.client_jvm_flags, f"-Dolder.kafka={cluster[1].kind != APACHE}"]
+        java = jvm.command(JAVA_LOAD, cluster.bootstrap, 3, *group_protocols, flags=flags)
         self._java_log = cluster.directory / "java-clients.log"
         with self._java_log.open("w") as log:
             self._java = subprocess.Popen(
