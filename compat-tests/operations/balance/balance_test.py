@@ -24,6 +24,7 @@ KIND = KINDS[os.environ.get("COMPAT_AGAINST", "kavka")]
 if KIND.apache_version:
     KIND = apache(os.environ.get("BALANCE_APACHE", KIND.apache_version))
 HAS_CORDONS = (KIND.apache_version or "4.4") >= "4.3"
+LISTS_FENCED_BROKERS = (KIND.apache_version or "4.4") >= "4.0"
 TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
 SLOW = ("--execute", "--throttle", "1KiB", "--moves-per-broker", "1")
 
@@ -172,8 +173,11 @@ def drain_broker(cluster: Cluster) -> None:
     cluster.stop(3)
     said = kavka(cluster, "drain", "--broker", 3, "--cancel", code=int(HAS_CORDONS))
     expect("keeps its cordon" in said, HAS_CORDONS, "the cordon of a broker that is down")
-    said = kavka(cluster, "drain", "--broker", 3, "--execute")
-    assert "cannot be cordoned" in said and "of the topics you may describe" in said
+    if LISTS_FENCED_BROKERS:
+        said = kavka(cluster, "drain", "--broker", 3, "--execute")
+        assert "cannot be cordoned" in said and "of the topics you may describe" in said
+    else:
+        assert "Check the id" in kavka(cluster, "drain", "--broker", 3, "--execute", code=1)
     kavka(cluster, "cluster", "unregister", "--id", 3)
     del cluster.nodes[3]
     configs = dynamic_configs(cluster)

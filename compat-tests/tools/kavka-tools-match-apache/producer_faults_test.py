@@ -113,14 +113,9 @@ def kill_for_a_while(nodes: Cluster, victim: int, topic: str) -> None:
 
 
 def leaders_die(nodes: Cluster) -> None:
-    flags = [
-        "--bootstrap-server",
-        nodes.bootstrap,
-        "--message-send-max-retries",
-        "1000",
-        "--batch-size",
-        "200",
-    ]
+    flags = ["--bootstrap-server", nodes.bootstrap, "--message-send-max-retries", "1000"]
+    # A cold Apache Kafka takes such batches more slowly than they come, and would need minutes for a full buffer.
+    flags += ["--batch-size", "200", "--max-memory-bytes", "200000"]
     with lines_flowing(nodes, "lines", *flags):
         for _ in range(2):
             kill_for_a_while(nodes, nodes.leader("lines"), "lines")
