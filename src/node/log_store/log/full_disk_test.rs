@@ -209,32 +209,47 @@ fn floor_of_free_bytes_refuses_appends_below_it() {
     node.append(&batch(1, 60, NOW), 0).unwrap();
 }
 
+fn open_with_reserve(disk: &Arc<SimDisk>) -> Node {
+    let clock = TestClock::at(NOW);
+    let settings = LogManagerConfig {
+        reserve_bytes: Some(200_000),
+        ..LogManagerConfig::new(vec![PathBuf::from("/d")])
+    };
+    let manager = LogManager::open(settings, disk.clone(), clock.clone()).unwrap();
+    manager
+        .load_logs(&|_| config(), &|_| LogStanding::Assigned)
+        .unwrap();
+    Node {
+        disk: disk.clone(),
+        clock,
+        log: manager.get_or_create(&tp(), None, config(), None).unwrap(),
+        manager,
+    }
+}
+
+#[test]
+fn shutdown_on_a_full_disk_takes_what_it_needs_from_the_reserve() {
+    let disk = Arc::new(SimDisk::new());
+    disk.set_capacity(Some(1_000_000));
+    let node = open_with_reserve(&disk);
+    node.manager.check_room();
+    node.append(&producer_batch(0, 3, true), 0).unwrap();
+    disk.set_capacity(Some(disk.used()));
+    node.manager.shutdown(1).unwrap();
+    let node = open_with_reserve(&disk);
+    assert_eq!((node.log.log_end_offset(), node.log.last_stable_offset()), (3, 0));
+}
+
 #[test]
 fn what_a_start_gave_up_for_the_metadata_log_is_not_taken_by_appends() {
-    let (disk, clock) = (Arc::new(SimDisk::new()), TestClock::at(NOW));
-    let start = || {
-        let settings = LogManagerConfig {
-            reserve_bytes: Some(200_000),
-            ..LogManagerConfig::new(vec![PathBuf::from("/d")])
-        };
-        let manager = LogManager::open(settings, disk.clone(), clock.clone()).unwrap();
-        manager
-            .load_logs(&|_| config(), &|_| LogStanding::Assigned)
-            .unwrap();
-        Node {
-            disk: disk.clone(),
-            clock: clock.clone(),
-            log: manager.get_or_create(&tp(), None, config(), None).unwrap(),
-            manager,
-        }
-    };
+    let disk = Arc::new(SimDisk::new());
     disk.set_capacity(Some(1_000_000));
-    let first = start();
+    let first = open_with_reserve(&disk);
     first.manager.check_room();
     first.append(&batch(1, 60, NOW), 0).unwrap();
     disk.crash_process();
     disk.set_capacity(Some(disk.used()));
-    let node = start();
+    let node = open_with_reserve(&disk);
     let error = node.append(&batch(1, 60, NOW), 0).unwrap_err();
     assert!(error.is_no_space(), "{error}");
     node.check();

@@ -58,8 +58,11 @@ impl LogManager {
         } else {
             broker_epoch
         };
-        let path = dir.path().join(CLEAN_SHUTDOWN);
-        dir.dir.write_text(&path, &format_clean_shutdown(broker_epoch))
+        let (path, text) = (
+            dir.path().join(CLEAN_SHUTDOWN),
+            format_clean_shutdown(broker_epoch),
+        );
+        dir.dir.with_reserve(|| dir.dir.write_text(&path, &text))
     }
 
     /// Closes the logs in two passes: the first writes, and the second syncs and renames. With many logs to

@@ -5,6 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
+use super::WriterState;
 use super::epochs::EpochFile;
 use crate::checkpoint::{LEADER_EPOCH_CHECKPOINT, format_epochs};
 use crate::{LogError, UnifiedLog};
@@ -25,6 +26,21 @@ impl UnifiedLog {
         let _locks = (self.flushing.lock(), self.removal.lock(), self.preparing.lock());
         let mut writer = self.lock_open()?;
         self.is_closed.store(true, Ordering::Release);
+        self.log_dir()
+            .with_reserve(|| self.write_pending_files(&mut writer))?;
+        let has_unsynced_small_files =
+            writer.epoch_file.is_stale || writer.epoch_file.is_unsynced || writer.is_topic_id_unsynced;
+        let has_unsynced_records = self.recovery_point() < self.log_end_offset();
+        Ok(has_unsynced_small_files
+            || has_unsynced_records
+            || self.files.dir.is_dirty()
+            || self
+                .segments()
+                .iter()
+                .any(|segment| segment.has_unsynced_indexes()))
+    }
+
+    fn write_pending_files(&self, writer: &mut WriterState) -> Result<(), LogError> {
         let (files, active, segments) = (&self.files, self.active_segment(), self.segments());
         files.take_snapshot(&mut writer.producer_state)?;
         self.write_new_epoch_file(&mut writer.epoch_file)?;
@@ -43,13 +59,7 @@ impl UnifiedLog {
                 .write_pending_entries()
                 .map_err(files.write_failed("closing", segment))?;
         }
-        let has_unsynced_small_files =
-            writer.epoch_file.is_stale || writer.epoch_file.is_unsynced || writer.is_topic_id_unsynced;
-        let has_unsynced_records = self.recovery_point() < self.log_end_offset();
-        Ok(has_unsynced_small_files
-            || has_unsynced_records
-            || files.dir.is_dirty()
-            || segments.iter().any(|segment| segment.has_unsynced_indexes()))
+        Ok(())
     }
 
     /// Writes the epochs to `NEW_EPOCH_FILE` if the old file is outdated. `is_stale` then stays set, which
