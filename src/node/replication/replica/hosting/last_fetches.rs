@@ -19,12 +19,13 @@ impl ReplicaManager {
     /// Waits until the new leaders have compared all uncommitted records with their logs. The controller
     /// must have granted the shutdown, so that this broker is about to lead nothing.
     pub async fn await_matched_logs(&self) {
-        let mut unmatched = self.online_partitions();
+        let partitions = self.online_partitions();
+        // A follower goes on fetching, so a partition that was matched may get a new tail.
+        let unmatched = || partitions.iter().filter(|it| it.may_have_unmatched_tail());
         let all_matched = async {
             loop {
-                unmatched.retain(|partition| partition.may_have_unmatched_tail());
                 // `is_off` is true only in a test that switches this wait off.
-                if unmatched.is_empty() || is_off(Rule::MatchBeforeShutdown) {
+                if unmatched().next().is_none() || is_off(Rule::MatchBeforeShutdown) {
                     return;
                 }
                 tokio::time::sleep(CHECK_INTERVAL).await;
@@ -32,7 +33,7 @@ impl ReplicaManager {
         };
         if tokio::time::timeout(PATIENCE, all_matched).await.is_err() {
             warn!(
-                partitions = unmatched.len(),
+                partitions = unmatched().count(),
                 "the broker stops before all leaders have checked its uncommitted records"
             );
         }
