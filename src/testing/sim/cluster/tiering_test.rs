@@ -311,6 +311,34 @@ fn copies_go_on_although_a_failed_one_cannot_be_deleted() {
 }
 
 #[test]
+fn object_that_arrives_after_its_topic_is_deleted_goes_although_its_broker_dies() {
+    passes(|variant| {
+        let mut scene = Scene::filled(variant, &[A]);
+        for index in [0, 1] {
+            scene.place(TopicPartition::new(REMOTE_LOG_METADATA_TOPIC, index), &[B, C]);
+        }
+        let (bucket, arrival_ms) = (scene.world.bucket.clone(), now_ms() + 3000);
+        let earlier = bucket.keys();
+        bucket.set_mood(Mood {
+            stalls_until_ms: arrival_ms,
+            ..Mood::default()
+        });
+        scene.write(10);
+        scene.world.run_for(1000);
+        // A request keeps the mood in which it began, so only the upload still stalls.
+        bucket.set_mood(Mood::default());
+        scene.world.complete("the topic is deleted", async |mut admin| {
+            admin.delete_topics(vec![TOPIC]).await;
+        });
+        scene.world.run_until_with_steps("the upload arrives", 1, |_| {
+            bucket.keys().iter().any(|key| !earlier.contains(key))
+        });
+        scene.world.kill(A);
+        tiers::await_tidy_bucket(&mut scene.world);
+    });
+}
+
+#[test]
 fn follower_begins_after_a_later_segment_if_the_store_has_lost_one() {
     passes(|variant| {
         let mut scene = Scene::filled(variant, &[A]);

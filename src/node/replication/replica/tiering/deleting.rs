@@ -43,17 +43,16 @@ pub(super) async fn of_garbage(
     }
 }
 
-pub(super) async fn of_deleted_topics(tiering: Arc<Tiering>, jobs: Vec<Job>) {
+pub(super) async fn of_deleted_topics(tiering: Arc<Tiering>, jobs: Vec<(Job, Vec<Arc<RemoteSegment>>)>) {
     // A topic that this broker's metadata lacks may be new instead of deleted, so the metadata must be up to
     // date first.
     if let Err(error) = tiering.catch_up_with_controller().await {
         return warn_of_failure("delete the segments of a deleted topic", &error);
     }
-    for job in jobs {
+    for (job, garbage) in jobs {
         let ((topic_id, _), image) = (job.key, tiering.parts.metadata.image());
-        let is_still_unknown = image.topics.name_of(topic_id).is_none();
-        if is_still_unknown && let Some(remote) = tiering.catalogs.log(job.key) {
-            of_garbage(job, remote.segments().cloned().collect(), || true).await;
+        if image.topics.name_of(topic_id).is_none() {
+            of_garbage(job, garbage, || true).await;
         }
     }
 }

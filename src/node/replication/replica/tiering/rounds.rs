@@ -35,6 +35,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const DISK_PATIENCE: Duration = Duration::from_secs(5);
 /// Another broker's copy counts as given up after this many intervals, which are ten minutes by default.
 const INTERVALS_OF_PATIENCE: u32 = 20;
+/// A copy of a deleted topic ends sooner, because it reads no further piece of its segment.
+const INTERVALS_OF_PATIENCE_IF_DELETED: u32 = 10;
 
 /// A change of any of these calls for a visit before the interval is over.
 #[derive(Clone, Copy, PartialEq)]
@@ -203,7 +205,9 @@ impl Rounds<'_> {
 
     /// Drops the notes and metrics of partitions and topics that are no longer of interest.
     fn forget_unseen(&mut self) {
-        self.unfinished.retain(|key, _| self.seen.contains_key(key));
+        let catalogs = &self.tiering.catalogs;
+        self.unfinished
+            .retain(|key, _| catalogs.log(*key).is_some_and(|remote| !remote.is_empty()));
         let image = self.tiering.parts.metadata.image();
         self.tiering.meters.keep(
             |key| self.seen.contains_key(key),
@@ -408,7 +412,7 @@ impl Rounds<'_> {
         let deleter = Deleter {
             broker_id: tiering.parts.node_id,
             leader_epoch,
-            overdue: &self.track_overdue_copies(key, situation.remote),
+            overdue: &self.track_overdue_copies(key, situation.remote, INTERVALS_OF_PATIENCE),
         };
         self.start_jobs(partition, situation, &policy, deleter);
         if situation.needs_roll(deleter, &policy) {
@@ -417,8 +421,8 @@ impl Rounds<'_> {
         Ok(())
     }
 
-    /// Notes the unfinished copies, and returns those that have been so for `INTERVALS_OF_PATIENCE`.
-    fn track_overdue_copies(&mut self, key: PartitionKey, remote: &RemoteLog) -> Vec<Uuid> {
+    /// Notes the unfinished copies, and returns those that have been so for this many intervals.
+    fn track_overdue_copies(&mut self, key: PartitionKey, remote: &RemoteLog, intervals: u32) -> Vec<Uuid> {
         let (before, now) = (self.unfinished.remove(&key).unwrap_or_default(), Instant::now());
         let mut first_seen = BTreeMap::<Uuid, Instant>::new();
         for segment in remote
@@ -427,7 +431,7 @@ impl Rounds<'_> {
         {
             first_seen.insert(segment.id, before.get(&segment.id).copied().unwrap_or(now));
         }
-        let patience = self.tiering.interval() * INTERVALS_OF_PATIENCE;
+        let patience = self.tiering.interval() * intervals;
         let overdue = first_seen.iter().filter(|(_, seen)| now - **seen >= patience);
         let overdue = overdue.map(|(id, _)| *id).collect();
         self.unfinished.insert(key, first_seen);
@@ -477,8 +481,19 @@ impl Rounds<'_> {
             // deleted topic.
             let cursor = tiering.catalogs.cursor_of(key);
             let catalog_partition = cursor.and_then(|cursor| image.topics.partition(cursor.topic_id, index));
-            if catalog_partition.is_some_and(|partition| partition.leader == tiering.parts.node_id) {
-                jobs.extend(tiering.begin_job(key, JobKind::Delete));
+            if catalog_partition.is_some_and(|partition| partition.leader == tiering.parts.node_id)
+                && let Some(remote) = tiering.catalogs.log(key)
+            {
+                // An object that arrived after its segment's deletion would stay for ever if its broker died.
+                let overdue = self.track_overdue_copies(key, &remote, INTERVALS_OF_PATIENCE_IF_DELETED);
+                let at_rest = (remote.segments())
+                    .filter(|it| it.state != SegmentState::CopyStarted || overdue.contains(&it.id));
+                let garbage = Vec::from_iter(at_rest.cloned());
+                if !garbage.is_empty()
+                    && let Some(job) = tiering.begin_job(key, JobKind::Delete)
+                {
+                    jobs.push((job, garbage));
+                }
             }
         }
         if !jobs.is_empty() {
