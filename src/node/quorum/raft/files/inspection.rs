@@ -254,12 +254,15 @@ impl<'a> Inspection<'a> {
 
     /// Retention may have moved the log's start to a snapshot inside the first segment. The epoch file then
     /// begins there or at an earlier start, and no longer vouches for the batches before.
+    /// Without that file, a log that has lost its first segment begins at its earliest snapshot.
     fn start_by_retention(&self) -> i64 {
-        if self.epochs_start() <= self.log_start() {
-            return 0;
-        }
+        let from = match self.epoch_file {
+            Some(_) if self.epochs_start() > self.log_start() => self.epochs_start(),
+            None if self.log_start() > 0 => self.log_start(),
+            _ => return 0,
+        };
         let mut starts = self.snapshot_ids.iter().map(|id| id.offset);
-        let start = starts.find(|start| (self.epochs_start()..=self.snapshot_end()).contains(start));
+        let start = starts.find(|start| (from..=self.snapshot_end()).contains(start));
         start.unwrap_or(0)
     }
 

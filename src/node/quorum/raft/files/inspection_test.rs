@@ -1,10 +1,14 @@
 use std::collections::BTreeMap;
 
 use super::*;
+use crate::files::metadata_log::MetadataLog;
+use crate::files::snapshot::SnapshotWriter;
 use crate::machine::rpc::{FetchContent, MetadataFetch, RaftRequest, RaftResponse, SnapshotFetch};
 use crate::test_support::*;
 use crate::{CommittedBatch, RaftClient, ReplicaKey};
-use kavka_io::sim_disk::SimDisk;
+use kavka_io::clock::SystemClock;
+use kavka_io::sim_disk::{SimDisk, SimOperation};
+use kavka_log::LogManagerConfig;
 use kavka_protocol::ErrorCode;
 
 const SEGMENT: &str = "00000000000000000000.log";
@@ -53,6 +57,18 @@ impl SoleVoter {
         let records: Vec<_> = batches.into_iter().flat_map(|batch| batch.records).collect();
         assert_eq!(records, [1, 2, 3].map(|level| feature(level).0));
         Ok(led.epoch)
+    }
+
+    fn open_log(&self) -> (Arc<UnifiedLog>, MetadataLog) {
+        let (disk, settings) = (&self.disk, LogManagerConfig::new(vec![self.log_dir.clone()]));
+        let manager = LogManager::open(settings, disk.clone(), Arc::new(SystemClock::new())).unwrap();
+        let log = open_metadata_log(&manager, disk, &self.log_dir, LogConfig::default(), &config()).unwrap();
+        (log.clone(), MetadataLog::open(log, disk.clone()).unwrap())
+    }
+
+    fn write_empty_snapshot(&self, id: OffsetAndEpoch) {
+        let writer = SnapshotWriter::create(self.disk.clone(), &self.dir(), id, 0, 0, None, 0);
+        writer.unwrap().freeze(0).unwrap();
     }
 
     fn dir(&self) -> PathBuf {
@@ -180,14 +196,59 @@ fn repair_survives_a_power_loss_at_any_change() {
     for changes in 0..30 {
         node.restore(&damaged);
         node.disk.sync_dir(&node.log_dir).unwrap();
-        let any = kavka_io::sim_disk::SimOperation::AnyChange;
-        node.sim.fail_from(any, changes, io::ErrorKind::Other);
+        node.sim
+            .fail_from(SimOperation::AnyChange, changes, io::ErrorKind::Other);
         let config = config();
         let _ = Inspection::of(&node.disk, &node.log_dir, node.dir(), &config).and_then(|it| it.repair());
         node.sim.heal();
         node.sim.lose_power(changes);
         assert_eq!(node.start().unwrap(), 3, "{changes} changes");
     }
+}
+
+#[test]
+fn diverged_log_does_not_continue_a_downloaded_snapshot_after_a_power_loss() {
+    let (node, downloaded) = (SoleVoter::stopped(), OffsetAndEpoch::new(6, 9));
+    let files = node.files();
+    for changes in 0..30 {
+        node.restore(&files);
+        let (log, metadata_log) = node.open_log();
+        // By this file, retention has moved the log's start to the older snapshot.
+        let epoch_file = node.dir().join(LEADER_EPOCH_CHECKPOINT);
+        node.disk
+            .write_atomically(&epoch_file, b"0\n2\n1 4\n2 6\n")
+            .unwrap();
+        node.write_empty_snapshot(downloaded);
+        metadata_log.note_snapshot(downloaded).unwrap();
+        for open in [OffsetFile::synced, OffsetFile::committed] {
+            open(&node.disk, &node.dir())
+                .unwrap()
+                .limit_to(downloaded.offset)
+                .unwrap();
+        }
+        node.sim
+            .fail_from(SimOperation::AnyChange, changes, io::ErrorKind::Other);
+        let _ = metadata_log.restart_at_snapshot(downloaded);
+        drop((log, metadata_log));
+        node.sim.heal();
+        node.sim.lose_power(changes);
+        assert_eq!(node.open_log().0.log_end_offset(), 6, "{changes} changes");
+    }
+}
+
+#[test]
+fn records_that_retention_has_dropped_do_not_return_when_the_epoch_file_is_lost() {
+    let (node, snapshot) = (SoleVoter::stopped(), OffsetAndEpoch::new(6, 1));
+    node.write_empty_snapshot(snapshot);
+    let mut files = node.files();
+    let mut segment = files[&node.dir().join(SEGMENT)][node.position_of(5)..].to_vec();
+    // Nothing vouches for the epoch of this batch.
+    segment[15] ^= 1;
+    files.retain(|path, _| *path == snapshot_path(&node.dir(), snapshot) || path.ends_with("quorum-state"));
+    files.insert(node.dir().join("00000000000000000005.log"), segment);
+    node.restore(&files);
+    let (log, _) = node.open_log();
+    assert_eq!(log.log_start_offset()..log.log_end_offset(), 6..7);
 }
 
 #[test]

@@ -175,12 +175,12 @@ impl MetadataLog {
 
     /// Empties the log, so that it starts where the snapshot ends.
     pub fn restart_at_snapshot(&self, id: OffsetAndEpoch) -> Result<(), RaftError> {
-        // The older snapshots count as forgotten long ago, so the next `clean` removes their files.
-        let long_ago_ms = MonotonicMs::MIN;
-        self.forget_snapshots_before(id, long_ago_ms)?;
         self.log
             .truncate_fully_and_start_at(id.offset, None)
-            .map_err(log_error)
+            .map_err(log_error)?;
+        // The older snapshots go last. Without them, a start would let a log that has diverged begin at this
+        // one. They count as forgotten long ago, so the next `clean` removes their files.
+        self.forget_snapshots_before(id, MonotonicMs::MIN)
     }
 
     /// Fails if a truncation to `offset` would remove committed records. A leader demands that only if its
