@@ -318,6 +318,23 @@ fn tail_that_cannot_be_cut_off_is_cut_off_before_the_next_append() {
 }
 
 #[test]
+fn damaged_marker_below_the_log_start_leaves_no_transaction_open() {
+    let (node, path) = (new_node(), Path::new("/d/t-0/00000000000000000000.log"));
+    node.append(&producer_batch(0, 1, true), 0).unwrap();
+    let in_marker = node.disk.read(path).unwrap().len() as u64 + 65;
+    node.log
+        .append_as_leader(&abort_marker(), 0, AppendOrigin::Coordinator, NOW)
+        .unwrap();
+    for _ in 0..8 {
+        node.append(&batch(1, 60, NOW), 0).unwrap();
+    }
+    node.log.maybe_increment_log_start_offset(7).unwrap();
+    node.disk.flip_bit(path, 8 * in_marker).unwrap();
+    node.log.truncate_to(9).unwrap();
+    assert_eq!(node.log.last_stable_offset(), 9);
+}
+
+#[test]
 fn aborted_transaction_whose_index_entry_finds_no_room_stays_aborted() {
     for restart in ["none", "clean", "kill"] {
         let node = new_node();

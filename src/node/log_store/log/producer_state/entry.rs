@@ -2,7 +2,7 @@
 
 use kavka_record::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE, NO_TIMESTAMP, decrement_sequence};
 
-const NO_OFFSET: i64 = -1;
+pub(super) const NO_OFFSET: i64 = -1;
 const NO_COORDINATOR_EPOCH: i32 = -1;
 
 /// A client has at most this many batches in flight, and may retry any of them until the producer expires.

@@ -5,7 +5,7 @@
 //! used instead.
 
 use std::io;
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -72,13 +72,10 @@ impl PartitionFiles {
         segments: &[Arc<LogSegment>],
         offsets: Range<i64>,
     ) -> Result<(), LogError> {
-        // Kafka begins at the log start, and then stores the retry of a deleted batch a second time.
-        let first_offset = (segments.first()).map_or(offsets.start, |it| it.base_offset().min(offsets.start));
-        self.rewind_to_snapshot(state, first_offset..=offsets.end)?;
+        self.rewind_to_snapshot(state, segments, &offsets)?;
         // Kafka skips the replay if the state was empty, but that can miss a transaction. Say that a producer
         // committed and then expired. If a truncation cuts its marker, its transaction is open again.
         self.replay_with_snapshots(state, segments, offsets.end)?;
-        state.on_log_start_offset_incremented(offsets.start);
         self.snapshot_at(state, offsets.end)
     }
 
@@ -108,22 +105,29 @@ impl PartitionFiles {
         Ok(())
     }
 
-    /// Removes the snapshots that lie outside of `offsets`. The state then goes back to the newest snapshot
-    /// that is left, unless it already stands at the end.
+    /// Removes the snapshots that lie outside of the segments. The state then goes back to the newest snapshot
+    /// that is left, or to the log's start if that is later, unless it already stands at the log's end.
     fn rewind_to_snapshot(
         &self,
         state: &mut ProducerState,
-        offsets: RangeInclusive<i64>,
+        segments: &[Arc<LogSegment>],
+        offsets: &Range<i64>,
     ) -> Result<(), LogError> {
+        let first_offset = (segments.first()).map_or(offsets.start, |it| it.base_offset().min(offsets.start));
         for offset in state.snapshots().clone() {
-            if !offsets.contains(&offset) {
+            if offset > offsets.end || offset < first_offset {
                 self.remove_snapshot(state, offset)?;
             }
         }
-        if *offsets.end() == state.map_end_offset() {
-            return Ok(());
+        if offsets.end != state.map_end_offset() {
+            self.load_latest_snapshot(state, first_offset)?;
+            if state.map_end_offset() <= offsets.start {
+                replay_deleted(state, segments, offsets.start.min(offsets.end));
+            }
         }
-        self.load_latest_snapshot(state, *offsets.start())
+        // The state may still refer to a removed snapshot or to deleted markers.
+        state.on_log_start_offset_incremented(offsets.start);
+        Ok(())
     }
 
     /// Replays the batches from the state's map end offset up to `end_offset`. It writes a snapshot before
@@ -197,6 +201,31 @@ impl PartitionFiles {
             }
         }
         Ok(())
+    }
+}
+
+/// Replays the deleted batches up to `end_offset`. Kafka skips them, and then stores their retries again.
+/// Nothing repairs damage there, so their transactions do not count: a lost marker would leave one open.
+fn replay_deleted(state: &mut ProducerState, segments: &[Arc<LogSegment>], end_offset: i64) {
+    let offsets = state.map_end_offset()..end_offset;
+    let first = floor_segment(segments, offsets.start).unwrap_or(0);
+    let mut deleted =
+        (segments[first..].iter()).take_while(|it| it.base_offset().max(offsets.start) < end_offset);
+    let replayed = deleted.try_for_each(|segment| {
+        let mut scanner = segment.check_from(0, i64::MAX).ok()?;
+        while let Some((batch, bytes)) = scanner.next_sound().ok()?
+            && batch.header.last_offset() < end_offset
+        {
+            if batch.header.last_offset() >= offsets.start {
+                replay_batch(state, segment, &batch, &bytes);
+            }
+        }
+        segment.damaged_ranges().is_empty().then_some(())
+    });
+    match replayed {
+        Some(()) => state.forget_transactions(),
+        // With an outdated sequence, a producer's next batch would be refused.
+        None => state.start_empty(end_offset),
     }
 }
 

@@ -338,6 +338,13 @@ impl ProducerState {
         self.map_end_offset = first_offset;
     }
 
+    fn forget_transactions(&mut self) {
+        for entry in self.producers.values_mut() {
+            entry.txn_first_offset = entry::NO_OFFSET;
+        }
+        self.ongoing_txns.clear();
+    }
+
     fn clear(&mut self) {
         self.producers.clear();
         self.ongoing_txns.clear();
