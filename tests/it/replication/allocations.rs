@@ -15,6 +15,8 @@ use crate::support::node::wait_until;
 use crate::support::{process, topic};
 
 const ALLOCATIONS_MAX: usize = 30;
+/// Without the calls that only Linux has, a record takes 35.
+const PORTABLE_ALLOCATIONS_MAX: usize = 40;
 const PARTITIONS: i32 = 2;
 
 static ALLOCATIONS: AtomicUsize = AtomicUsize::new(0);
@@ -127,6 +129,10 @@ fn replicated_record_takes_few_allocations() {
     };
     let mut counts = Vec::from_iter([10; 50].map(count));
     counts.sort_unstable();
+    let max = match kavka_io::platform::is_linux() {
+        true => ALLOCATIONS_MAX,
+        false => PORTABLE_ALLOCATIONS_MAX,
+    };
     // Heartbeats and the quorum allocate too whenever they are due, so one of the best series counts.
-    assert!((1..=ALLOCATIONS_MAX).contains(&counts[5]), "{counts:?}");
+    assert!((1..=max).contains(&counts[5]), "{counts:?}");
 }
