@@ -168,12 +168,13 @@ impl Partition {
                     self.waiters.on_high_watermark(self.log.load().high_watermark());
                 }
                 // The leader has no committed record left, and this log's own have expired. Emptying it makes
-                // room for the few records that keep the leader from deleting its segment.
+                // room for the few records that keep the leader from deleting its segment. A new leader may
+                // know a lower high watermark, and this replica may be in the ELR, so it keeps its own.
                 if high_watermark <= log_start_offset
                     && log.holds_full_disk_in_vain()
                     && !self.state().isr().contains(&self.context.node_id)
                 {
-                    log.truncate_fully_and_start_at(log.log_start_offset(), None)?;
+                    log.truncate_fully_and_start_at(log.high_watermark(), None)?;
                 }
                 return Ok(appended?);
             }
