@@ -105,7 +105,7 @@ impl PartitionFiles {
         Ok(())
     }
 
-    /// Removes the snapshots that lie outside of the segments. The state then goes back to the newest snapshot
+    /// Removes the snapshots that lie outside of the segments. The state then goes back to the newest one
     /// that is left, or to the log's start if that is later, unless it already stands at the log's end.
     fn rewind_to_snapshot(
         &self,
