@@ -114,7 +114,7 @@ def kill_for_a_while(nodes: Cluster, victim: int, topic: str) -> None:
 
 def leaders_die(nodes: Cluster) -> None:
     flags = ["--bootstrap-server", nodes.bootstrap, "--message-send-max-retries", "1000"]
-    # A cold Apache Kafka takes such batches more slowly than they come, and would need minutes for a full buffer.
+    # A cold Apache Kafka stores such batches slowly, and would need minutes for the default buffer.
     flags += ["--batch-size", "200", "--max-memory-bytes", "200000"]
     with lines_flowing(nodes, "lines", *flags):
         for _ in range(2):
