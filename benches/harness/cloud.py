@@ -35,8 +35,6 @@ PROPERTIES = {
 }
 # The producers go on for this long after a step, if the nodes still sync in the background.
 AFTERMATH_SECONDS = 3
-# Idle nodes sync their metadata logs and checkpoints less often than this.
-IDLE_SYNCS_A_SECOND = 40
 COLD_READERS = 4
 COLD_BATCH_BYTES = 16_000
 # A leader has answered a follower's fetch after this time.
@@ -60,14 +58,6 @@ class Trial:
     def cluster(self) -> Cluster:
         return self.topics.cluster
 
-    def wait_until_idle(self, seconds: float) -> None:
-        deadline, pause = time.monotonic() + seconds, 0.3
-        while time.monotonic() < deadline:
-            before = self.disk.syncs
-            time.sleep(pause)
-            if self.disk.syncs - before < IDLE_SYNCS_A_SECOND * pause:
-                return
-
     @contextlib.contextmanager
     def measured(self, without: Node | None = None, after: Callable[[], object] = str) -> Iterator[None]:
         """Slows the disk down, and produces to each node but `without`. `after` ends the preparation."""
@@ -75,7 +65,7 @@ class Trial:
             after()
             yield
             return
-        self.wait_until_idle(TIMEOUT_SECONDS)
+        self.disk.wait_until_idle(TIMEOUT_SECONDS)
         nodes = [node for node in self.cluster.brokers if node is not without]
         syncs, writes, misses = self.disk.syncs, self.disk.writes, self.disk.misses
         after()
@@ -83,7 +73,7 @@ class Trial:
             began = time.monotonic()
             yield
             seconds = time.monotonic() - began
-            self.wait_until_idle(AFTERMATH_SECONDS)
+            self.disk.wait_until_idle(AFTERMATH_SECONDS)
         self.add(f"{self.kind}: longest wait", max(waits.values()))
         by_leader = ", ".join(f"{wait * 1000:.0f} ms at node {node}" for node, wait in waits.items())
         calls = f"{self.disk.syncs - syncs} syncs with {self.disk.writes - writes} writes"

@@ -8,7 +8,7 @@ import os
 import subprocess
 import time
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -241,19 +241,24 @@ ROWS = {
     "transactions": transactions,
     "power loss": power_loss,
 }
-BESIDE_APACHE_KAFKA = (busy_partitions, transactions)
+Row = Callable[[Round, str], None]
 
 
-@bench("durable", rounds=1, seconds=330, systems=("apache", "kavka"), starts=True)
-def durable(round: Round, system: System) -> None:
-    """What durable acknowledgements cost, beside Apache Kafka with syncs, the disk and kavka without them."""
-    for label, row in ROWS.items():
-        if not round.wants(label) or (system.kind == "apache" and row not in BESIDE_APACHE_KAFKA):
+def measure_rows(round: Round, rows: Mapping[str, Row], beside_apache_kafka: Collection[Row]) -> None:
+    kind = round.system.kind
+    for label, row in rows.items():
+        if not round.wants(label) or (kind == "apache" and row not in beside_apache_kafka):
             continue
         began = time.monotonic()
         try:
             row(round, label)
         except Exception as error:  # One row's failure must not cost the others' figures.
-            round.figures.failures.append(f"durable on {system.kind}: {label}: {error!r:.200}")
+            round.figures.failures.append(f"{round.bench_name} on {kind}: {label}: {error!r:.200}")
             note(traceback.format_exc())
         note(f"    {label}: {time.monotonic() - began:.0f} s")
+
+
+@bench("durable", rounds=1, seconds=330, systems=("apache", "kavka"), starts=True)
+def durable(round: Round, system: System) -> None:
+    """What durable acknowledgements cost, beside Apache Kafka with syncs, the disk and kavka without them."""
+    measure_rows(round, ROWS, (busy_partitions, transactions))

@@ -16,6 +16,7 @@ MINUTES = 35
 BOTH, ALONE = "apache,kavka", "kavka"
 # The systems and the loads of each bench. The most important come first, because the time may run out.
 # Apache Kafka takes part only with its full warm-up, or where a cold start is what is measured.
+# The exception is `syncs`, and the conditions on the page say if its shorter warm-ups were not steady.
 # The bare program is left out, because it does not sync and so is no limit for durable acknowledgements.
 BENCHES = {
     "production": (BOTH, "^(Java|librdkafka), zstd"),
@@ -33,6 +34,7 @@ BENCHES = {
     "backup": (ALONE, "speed"),
     "checks": (ALONE, "zstd, full speed"),
     "durable": (ALONE, "steady rate|transactions"),
+    "syncs": (BOTH, ""),
     "cloud": (ALONE, "^2 ms, (no work|creation|later rolls|purges|fail-over)"),
     "registry": (ALONE, "look-ups"),
     "console": (ALONE, "pages"),
@@ -96,6 +98,20 @@ TABLES: dict[str, dict[tuple[str, str], str]] = {
         ),
         ("durable", "transactions, 1 producer"): "transactions of one producer",
         ("durable", "transactions, 50 producers"): "transactions of 50 producers together",
+        ("syncs", "asynchronous commits"): "commits of a librdkafka consumer that commits after each record",
+        ("syncs", "small batches"): "records of librdkafka in small batches on 1,000 partitions",
+        ("syncs", "Kafka Streams"): "records of Kafka Streams with exactly-once",
+        ("syncs", "8 synchronous producers: median wait"): "median wait of 8 synchronous producers",
+        ("syncs", "64 synchronous producers: median wait"): "median wait of 64 synchronous producers",
+        **{
+            ("syncs", f"first records after {event}: over the second ones"): (
+                f"time for the first records of 1,000 partitions after {event}, over that for the second ones"
+            )
+            for event in ("their creation", "a fail-over", "a restart")
+        },
+        ("syncs", "transaction, one record: in a row"): "wait of a transaction of one record",
+        ("syncs", "transaction, with offsets: in a row"): "wait of a transaction with offsets",
+        ("syncs", "journal threads: share of the CPU"): "the journal's share of the CPU, on a fast disk",
     },
     "cloud": {
         ("cloud", "2 ms, no work: longest wait"): "longest wait without other work",
@@ -168,7 +184,9 @@ def table(figures: Figures, rows: dict[tuple[str, str], str]) -> str:
     lines = []
     for (bench, figure), text in rows.items():
         unit, by_system = found.get((bench, figure), ("", {}))
-        is_compared = BENCHES[bench][0] == BOTH or bench == "tools"
+        # Apache Kafka takes part in only some rows of `syncs`.
+        is_alone = bench == "syncs" and "apache" not in by_system
+        is_compared = (BENCHES[bench][0] == BOTH and not is_alone) or bench == "tools"
         if "kavka" not in by_system or (is_compared and "apache" not in by_system):
             note(f"not measured, so not published: {bench}, {figure}")
         elif is_compared:
@@ -180,7 +198,10 @@ def table(figures: Figures, rows: dict[tuple[str, str], str]) -> str:
             lines.append([text, cell(by_system["kavka"], unit)])
     if not lines:
         return "The run did not measure this."
-    titles = ["kavka"] if len(lines[0]) == 2 else ["Apache Kafka", "kavka", "kavka / Apache Kafka"]
+    titles = ["kavka"]
+    if any(len(line) > 2 for line in lines):
+        titles = ["Apache Kafka", "kavka", "kavka / Apache Kafka"]
+        lines = [line if len(line) > 2 else [line[0], "", line[1], ""] for line in lines]
     head = [["what is measured", *titles], ["---", *["---:"] * len(titles)]]
     return "\n".join(f"| {' | '.join(line)} |" for line in head + lines)
 

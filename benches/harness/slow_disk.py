@@ -5,6 +5,7 @@ import ctypes
 import mmap
 import os
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,6 +17,8 @@ SOURCE = servers.ROOT / "benches" / "slow-disk" / "slow_disk.c"
 DELAY_US, LIMIT, SYNCS, MISSES, WRITES, WRITTEN_BYTES = range(6)
 # A cloud volume allows so many unless one pays for more.
 WRITES_A_SECOND = 3000
+# Idle nodes sync their metadata logs and checkpoints less often than this.
+IDLE_SYNCS_A_SECOND = 40
 MFD_CLOEXEC = 1
 
 
@@ -54,6 +57,14 @@ class SlowDisk:
     @property
     def written_bytes(self) -> int:
         return self._shared[WRITTEN_BYTES]
+
+    def wait_until_idle(self, seconds: float) -> None:
+        deadline, pause = time.monotonic() + seconds, 0.3
+        while time.monotonic() < deadline:
+            before = self.syncs
+            time.sleep(pause)
+            if self.syncs - before < IDLE_SYNCS_A_SECOND * pause:
+                return
 
     @contextlib.contextmanager
     def delayed(self, delay_ms: int, writes_a_second: int = WRITES_A_SECOND) -> Iterator[None]:
