@@ -147,16 +147,15 @@ impl RaftNode {
         self.is_voter() || self.may_stand_while_leaving()
     }
 
-    /// A node still stands while its removal from an even number of voters may be uncommitted, because that
-    /// removal lowers the majority: from three of four to two of three, say. Voters that lack its record may
-    /// thus need this node's vote, but cannot get it with their shorter logs. So this node must stand itself.
+    /// A node still stands while its removal may be uncommitted, because it may have the longest log. Voters
+    /// that lack that record may need its vote, which they cannot get with their shorter logs. And a voter on
+    /// probation votes only for the longest of all logs.
     fn may_stand_while_leaving(&self) -> bool {
         if !self.config.is_controller || self.are_voters_committed() {
             return false;
         }
-        self.quorum
-            .previous_voters()
-            .is_some_and(|voters| voters.len().is_multiple_of(2) && voters.is_voter(&self.local))
+        let previous = self.quorum.previous_voters();
+        previous.is_some_and(|voters| voters.is_voter(&self.local))
     }
 
     /// When `on_role_timer` is due. `i64::MAX` means never.

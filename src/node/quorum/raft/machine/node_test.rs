@@ -235,8 +235,8 @@ fn start_of_sole_voter_on_empty_log_leads_at_once_with_one_persist_and_writes_vo
 }
 
 #[test]
-fn voter_stands_while_a_removal_that_lowers_the_majority_is_uncommitted() {
-    for (count, asked) in [(2, 1), (3, 0), (4, 3), (6, 5)] {
+fn voter_stands_while_its_removal_is_uncommitted() {
+    for (count, asked) in [(2, 1), (3, 2), (4, 3), (6, 5)] {
         let voters = (1..=count).map(|id: i32| voter(id, Some(DIRECTORY), 9092 + id as u16));
         let mut quorum = QuorumHistory::new(VoterSet::default());
         quorum.add_kraft_version(1, 1);
