@@ -4,15 +4,19 @@
 //! kavka-history check FILE     judges a recorded history again
 //! kavka-history run            runs real clients and judges what they saw (needs the feature `live`)
 //!     --node PROGRAM           the kavka binary; without --cluster, one node that is killed again and again
-//!     --cluster LAYOUT         `dedicated` (three brokers, one controller) or `combined` (three nodes of both
-//!                              roles), with kills, pauses, network cuts and full disks, and with accidents in
+//!     --cluster LAYOUT         `dedicated` (three brokers, one controller) or `combined` (three nodes of
+//! both
+//!                              roles), with kills, pauses, network cuts and full disks, and with accidents
+//! in
 //!                              which several nodes die and one loses its disk or its unsynced records
 //!     --only-accidents         with --cluster, leaves the other faults out
-//!     --power-cuts N           with --cluster, which may then be `single`: real power cuts of ext4 on loop
-//!                              devices, instead of --seconds of the other faults; needs root
+//!     --power-cuts N           with --cluster, which may then be `single`: real power cuts of ext4 and XFS
+//! on
+//!                              loop devices, instead of --seconds of the other faults; needs root
 //!     --no-durable-acks        with --power-cuts, turns durable acks off; passes if a loss is noticed
 //!     --bootstrap SERVERS      brokers that run already, instead of --node (or HISTORY_BOOTSTRAP)
-//!     --until-stdin-closes     with --bootstrap, instead of --seconds; each line of stdin begins a named step
+//!     --until-stdin-closes     with --bootstrap, instead of --seconds; each line of stdin begins a named
+//! step
 //!     --seconds 60  --kill-every 15  --seed N
 //!     --in-flight 5            how many requests an idempotent producer sends to a broker at a time
 //!     --slowdown 1             clients rest this many times longer, which saves processor time

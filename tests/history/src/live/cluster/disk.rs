@@ -1,5 +1,5 @@
-//! A node's disk. A tmpfs can be shrunk and filled, and can lose what a power loss would. An ext4 on a loop
-//! device really loses what has not reached the device.
+//! A node's disk. A tmpfs can be shrunk and filled, and can lose what a power loss would. A file system on a
+//! loop device really loses what has not reached the device.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -10,7 +10,8 @@ use anyhow::{Context, Result};
 use fastrand::Rng;
 use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount, unmount};
 
-use super::{METADATA_LOG, ext4, segments_of};
+use super::file_system::{self, FileSystem};
+use super::{METADATA_LOG, segments_of};
 use crate::checker::replicas;
 use crate::live::process::run_to_end;
 
@@ -33,15 +34,16 @@ impl Disk {
     }
 
     /// The loop device is released with the mount, at the latest when the checker's namespace ends.
-    pub fn mount_ext4(mount_point: PathBuf) -> Result<Disk> {
+    pub fn mount_loop_device(mount_point: PathBuf, file_system: FileSystem) -> Result<Disk> {
         fs::create_dir_all(&mount_point)?;
         let disk = Disk { mount_point };
         File::create(disk.image())?.set_len(IMAGE_BYTES)?;
-        run_to_end(
-            Command::new("mkfs.ext4")
-                .args(["-q", "-J", "size=16"])
-                .arg(disk.image()),
-        )?;
+        let (program, flags): (_, &[_]) = match file_system {
+            // Without the last flag, the kernel would write the inode tables in the background.
+            FileSystem::Ext4 => ("mkfs.ext4", &["-q", "-J", "size=16", "-E", "lazy_itable_init=0"]),
+            FileSystem::Xfs => ("mkfs.xfs", &["-q"]),
+        };
+        run_to_end(Command::new(program).args(flags).arg(disk.image()))?;
         disk.mount_image()
             .context("power cuts need root and loop devices")?;
         Ok(disk)
@@ -55,19 +57,19 @@ impl Disk {
         let mut mount = Command::new("mount");
         run_to_end(
             mount
-                .args(["-o", "loop,noinit_itable"])
+                .args(["-o", "loop"])
                 .arg(self.image())
                 .arg(&self.mount_point),
         )
     }
 
     pub fn stop_writing(&self) -> Result<()> {
-        ext4::shut_down(&self.mount_point)
+        file_system::shut_down(&self.mount_point)
     }
 
-    /// Drops the page cache and has ext4 recover, after `stop_writing`.
+    /// Drops the page cache and has the file system recover, after `stop_writing`.
     pub fn reboot(&self) -> Result<()> {
-        unmount(&self.mount_point, UnmountFlags::empty()).context("unmounting ext4")?;
+        unmount(&self.mount_point, UnmountFlags::empty()).context("unmounting the file system")?;
         self.mount_image()?;
         self.remove_boot_marker()
     }

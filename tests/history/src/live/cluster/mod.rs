@@ -2,8 +2,8 @@
 
 mod accidents;
 mod disk;
-mod ext4;
 mod faults;
+mod file_system;
 mod network;
 mod power;
 
@@ -22,6 +22,7 @@ use super::recorder::Recorder;
 use super::{Settings, Target, admin, retry};
 use crate::checker::replicas::{self, LogKind};
 use disk::Disk;
+use file_system::FileSystem;
 pub use network::enter_private_namespaces;
 
 type NodeId = i32;
@@ -152,7 +153,12 @@ impl Cluster {
             let directory = directory.join(format!("node-{id}"));
             let disk = match settings.power_cuts {
                 0 => Disk::mount(directory.join("disk"))?,
-                _ => Disk::mount_ext4(directory.join("disk"))?,
+                _ => {
+                    let turn = settings.seed.wrapping_add_signed(id.into()) % 2;
+                    let file_system = [FileSystem::Ext4, FileSystem::Xfs][turn as usize];
+                    println!("node {id} has {file_system:?}");
+                    Disk::mount_loop_device(directory.join("disk"), file_system)?
+                }
             };
             let mut properties = layout.properties(id, &disk.log_dir());
             if settings.power_cuts > 0 {
