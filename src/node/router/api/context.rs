@@ -198,7 +198,7 @@ pub struct LastContext {
     context: Option<Box<RequestContext>>,
     /// True once the connection has produced or consumed.
     pub(super) has_worked: bool,
-    idempotent_partition: Option<PartitionKey>,
+    only_partition: Option<PartitionKey>,
     tally: Option<Arc<Tally>>,
 }
 
@@ -218,9 +218,9 @@ impl LastContext {
         self.context.as_ref()?.client_id.as_ref()
     }
 
-    /// The partition of the last request, if that was one small batch of an idempotent producer, and waits.
-    pub fn take_idempotent_partition(&mut self) -> Option<PartitionKey> {
-        self.idempotent_partition.take()
+    /// The partition of the last request, if that was a produce of one small batch, and waits.
+    pub fn take_only_partition(&mut self) -> Option<PartitionKey> {
+        self.only_partition.take()
     }
 
     /// Returns what `RequestContext::new` would, but reuses the kept context if it is of this connection.
@@ -257,7 +257,7 @@ impl LastContext {
     pub(super) fn keep(&mut self, mut context: Box<RequestContext>) {
         context.charges = Charges::default();
         context.unsent = None;
-        self.idempotent_partition = context.idempotent_partition.take();
+        self.only_partition = context.only_partition.take();
         if context.client_id_or_empty().len() > Self::CLIENT_ID_BYTES_MAX {
             context.client_id = None;
         }
@@ -285,13 +285,13 @@ pub struct RequestContext {
     pub now_ms: i64,
     pub(super) charges: Charges,
     /// Forwarding sets this for the audit trail, if a controller may have acted on an earlier attempt.
-    pub(super) was_resent: AtomicBool,
+    pub(super) was_resent: Arc<AtomicBool>,
     /// Holds the records of a share fetch until its response is written, so that they can be taken back if it
     /// never is. With `None`, they count as delivered when the handler returns.
     pub(super) unsent: Option<UnsentDeliveries>,
     pub(super) listener_view: OnceLock<Arc<ListenerView>>,
-    /// A produce leaves this for [`LastContext::take_idempotent_partition`].
-    pub(super) idempotent_partition: OnceLock<PartitionKey>,
+    /// A produce leaves this for [`LastContext::take_only_partition`].
+    pub(super) only_partition: OnceLock<PartitionKey>,
     /// It is `None` for a request that has no connection of its own.
     pub(super) tally: Option<Arc<Tally>>,
 }
@@ -316,10 +316,10 @@ impl RequestContext {
             is_forwarded: false,
             now_ms: broker.clock.now_ms(),
             charges: Charges::default(),
-            was_resent: AtomicBool::new(false),
+            was_resent: Arc::default(),
             unsent: None,
             listener_view: OnceLock::new(),
-            idempotent_partition: OnceLock::new(),
+            only_partition: OnceLock::new(),
             tally: None,
         }
     }

@@ -12,11 +12,16 @@ use kavka_io::disk::FileSlice;
 use kavka_protocol::by_hand::MessageWriter;
 use kavka_protocol::{ApiError, Encodable};
 
+/// Only requests up to this size may wait in great numbers on one connection. Followers have to copy all that
+/// waits, and a commit stays in memory.
+pub(crate) const SMALL_REQUEST_BYTES_MAX: usize = 32 * 1024;
+
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 pub enum Reply<T> {
     Value(T),
-    /// The records are appended, so the next request of the connection may start while this one waits.
+    /// The records are appended or queued, so the next request of the connection may start while this one
+    /// waits.
     TwoStage(BoxFuture<T>),
     /// A body that the handler encoded itself, with file ranges in it (fetch).
     Encoded(Vec<ResponsePart>),

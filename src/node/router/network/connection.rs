@@ -1,9 +1,9 @@
 //! Serves one connection: it reads requests and writes their answers in the same order.
 //!
-//! Requests are handled one after the other, as in Kafka. But a produce has two stages, append and
-//! replication, and the next request may start after the first stage. The answers that are not written yet
-//! wait in a queue, `pending`, which also limits how far the connection works ahead. Small answers are held
-//! back while requests that have already arrived are handled, and then leave by one write.
+//! Requests are handled one after the other, as in Kafka. But a produce or a commit has two stages,
+//! append and replication, and the next request may start after the first. The answers that are not written
+//! yet wait in a queue, `pending`, which also limits how far the connection works ahead. Small answers are
+//! held back while requests that have already arrived are handled, and then leave by one write.
 //!
 //! Connections take turns by time. A turn is one poll of the connection's task, and no request begins once it
 //! has lasted [`TURN_MAX`]. tokio's budget is not enough, because it counts operations and not their cost.
@@ -31,14 +31,13 @@ use super::connection_quota::{RequestBytes, Usage};
 use super::frame::{Frame, FrameError, FrameReader};
 use super::login::{ExpiringSession, ListenerLogin};
 use super::peer_watch::PeerWatch;
-use super::pending::{Handled, InFlightLimits, PendingAnswers};
+use super::pending::{Handled, InFlightLimits, PendingAnswers, api_key_of};
 use super::request_metrics::{RequestMetrics, TimedRequest};
 use super::sendfile::write_frame;
 use kavka_activity::clients::{OpenTally, Tally};
 use kavka_activity::trail;
 use kavka_api::{Answer, ConnectionContext, EncodeError, LastContext, RequestError, ResponseFrame};
 use kavka_io::seldom::Seldom;
-use kavka_protocol::ApiKey;
 use kavka_quota::Mute;
 use kavka_security::Socket;
 use kavka_security::tls::{HandshakeError, ListenerTls};
@@ -338,7 +337,10 @@ impl ServedConnection {
         self.request_bytes
             .set_complete(bytes.len() + self.reader.held_bytes());
         let arrived = activity.last();
-        let is_produce = bytes.starts_with(&ApiKey::Produce.code().to_be_bytes());
+        let (api_key, request_bytes) = (api_key_of(&bytes), bytes.len());
+        if pending.must_finish_before(api_key) {
+            self.finish(pending).await?;
+        }
         let mut timed = self.metrics.is_some().then(|| TimedRequest::new(&bytes, arrived));
         // The watch ends a waiting fetch, join or sync without an answer if the peer closes the connection.
         let watch = PeerWatch::of(&self.context, &bytes);
@@ -346,10 +348,12 @@ impl ServedConnection {
             .run_first_stage(dispatcher, &watch, bytes, timed.as_mut(), pending)
             .await?;
         let handled = Handled {
+            api_key,
+            request_bytes,
             at: activity.touch(),
-            produce_arrived: is_produce.then_some(arrived),
+            arrived,
         };
-        // An answer that still waits keeps no part of its request. What was read behind it stays counted.
+        // An answer that still waits keeps at most a small request. What was read behind it stays counted.
         drop(memory);
         self.request_bytes.release();
         self.reader.count_partial(&mut self.request_bytes);
@@ -374,11 +378,7 @@ impl ServedConnection {
             timed.throttle = mute.as_ref().map(|mute| mute.duration).unwrap_or_default();
             self.note_handled(timed, &answer);
         }
-        pending.push(
-            answer,
-            handled,
-            dispatcher.last_context.take_idempotent_partition(),
-        );
+        pending.push(answer, handled, dispatcher.last_context.take_only_partition());
         if has_deliveries {
             self.write_ready(pending).await?;
             // Without this, dropping the watch would make the records available again.

@@ -4,9 +4,13 @@
 //! client sends them again. To limit such duplicates, only a few requests wait at a time. A request that has
 //! waited unusually long is late: a leader change has become likely, so no request is begun behind it.
 //!
-//! A leader recognizes the last five batches that an idempotent producer has sent to a partition. So a
-//! small request with one such batch is counted only among those of its own partition. All other requests
-//! share one count.
+//! A small request with one batch is counted only among those of its own partition, because librdkafka sends
+//! one for each partition. A client that puts all partitions into one request risks as much. All other
+//! produces share one count.
+//!
+//! A repeated commit of offsets does no harm, so only their size limits commits, and none is late. But a
+//! request of another kind may depend on them, as OffsetFetch does, and so begins only when they are
+//! answered.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -19,6 +23,7 @@ use tokio::time::Instant;
 use super::connection::PENDING_ANSWERS_MAX;
 use kavka_api::{Answer, BoxFuture, EncodeError, ResponseFrame};
 use kavka_config::KafkaConfig;
+use kavka_protocol::ApiKey;
 use kavka_replica::{PartitionKey, WaitMeter};
 
 /// How many small answers are held back to be sent by one call. Producers keep five requests in flight; if
@@ -80,34 +85,53 @@ enum PendingAnswer {
     Later(Handled, BoxFuture<Result<ResponseFrame, EncodeError>>),
 }
 
-/// The times of a request whose first stage is over.
+/// A waiting commit stays in memory, which no pool counts.
+const COMMITS_BYTES_MAX: usize = 128 * 1024;
+
+/// What a waiting answer is counted as.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// With the size of its request.
+    Commit(usize),
+    /// A produce, with its partition if it has one small batch.
+    Other(Option<PartitionKey>),
+}
+
+/// `request` begins with its API key.
+pub(super) fn api_key_of(request: &[u8]) -> Option<ApiKey> {
+    ApiKey::from_code(i16::from_be_bytes(*request.first_chunk()?))
+}
+
+/// A request whose first stage is over.
 #[derive(Clone, Copy)]
 pub(super) struct Handled {
+    pub api_key: Option<ApiKey>,
+    pub request_bytes: usize,
     /// The end of that stage, from which on an answer that is not ready waits.
     pub at: Instant,
-    /// When the request arrived, if it is a Produce.
-    pub produce_arrived: Option<Instant>,
+    pub arrived: Instant,
 }
 
 impl Handled {
     #[cfg(any(test, feature = "testing"))]
-    pub fn now() -> Self {
+    pub fn now(api_key: Option<ApiKey>, request_bytes: usize) -> Self {
         Self {
+            api_key,
+            request_bytes,
             at: Instant::now(),
-            produce_arrived: None,
+            arrived: Instant::now(),
         }
     }
 
     fn count_wait(self, meter: Option<&WaitMeter>, ready: Instant) {
-        if let (Some(meter), Some(arrived)) = (meter, self.produce_arrived) {
-            meter.record(ready - arrived);
+        if let (Some(meter), Some(ApiKey::Produce)) = (meter, self.api_key) {
+            meter.record(ready - self.arrived);
         }
     }
 }
 
 pub(super) struct PendingAnswers {
-    /// An answer to one batch of an idempotent producer has its partition with it.
-    queue: VecDeque<(PendingAnswer, Option<PartitionKey>)>,
+    queue: VecDeque<(PendingAnswer, Kind)>,
     limits: InFlightLimits,
     usual_wait: Duration,
     pub wait_meter: Option<Arc<WaitMeter>>,
@@ -127,12 +151,11 @@ impl PendingAnswers {
         self.queue.is_empty()
     }
 
-    pub(super) fn push(
-        &mut self,
-        answer: Answer,
-        handled: Handled,
-        idempotent_partition: Option<PartitionKey>,
-    ) {
+    pub(super) fn push(&mut self, answer: Answer, handled: Handled, only_partition: Option<PartitionKey>) {
+        let kind = match handled.api_key {
+            Some(ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit) => Kind::Commit(handled.request_bytes),
+            _ => Kind::Other(only_partition),
+        };
         let answer = match answer {
             Answer::Ready(frame) => {
                 handled.count_wait(self.wait_meter.as_deref(), handled.at);
@@ -141,7 +164,21 @@ impl PendingAnswers {
             Answer::Later(later) => PendingAnswer::Later(handled, later),
             Answer::Nothing => return,
         };
-        self.queue.push_back((answer, idempotent_partition));
+        self.queue.push_back((answer, kind));
+    }
+
+    /// True if the waiting answers have to be written before a request with this key may begin. Commits keep
+    /// their order in the coordinator's queue, and a heartbeat must count when it arrives.
+    pub(super) fn must_finish_before(&self, api_key: Option<ApiKey>) -> bool {
+        use ApiKey::{
+            ConsumerGroupHeartbeat, Heartbeat, OffsetCommit, StreamsGroupHeartbeat, TxnOffsetCommit,
+        };
+        let may_follow_commits = matches!(
+            api_key,
+            Some(OffsetCommit | TxnOffsetCommit | Heartbeat | ConsumerGroupHeartbeat | StreamsGroupHeartbeat)
+        );
+        let is_waiting_commit = |it: &(_, _)| matches!(it, (PendingAnswer::Later(..), Kind::Commit(_)));
+        !may_follow_commits && self.queue.iter().any(is_waiting_commit)
     }
 
     /// The next request may add to any count, so all must be below the limit. Reading stops as soon as one
@@ -150,15 +187,23 @@ impl PendingAnswers {
         let Some((_, newest)) = self.queue.back() else {
             return true;
         };
-        let alike = self.queue.iter().filter(|(_, partition)| partition == newest);
-        self.queue.len() < PENDING_ANSWERS_MAX && alike.count() < self.limits.requests_max
+        let kinds = self.queue.iter().map(|(_, kind)| kind);
+        let has_room = match newest {
+            Kind::Commit(_) => {
+                let bytes = kinds.map(|kind| if let Kind::Commit(bytes) = kind { *bytes } else { 0 });
+                // A limit of 1 is for Apache Kafka's behaviour, so it applies to commits too.
+                self.limits.requests_max > 1 && bytes.sum::<usize>() < COMMITS_BYTES_MAX
+            }
+            Kind::Other(_) => kinds.filter(|kind| *kind == newest).count() < self.limits.requests_max,
+        };
+        has_room && self.queue.len() < PENDING_ANSWERS_MAX
     }
 
     /// Returns a test that fails once the oldest request that is waiting now has become late.
     pub(super) fn timeliness(&self) -> impl Fn() -> bool + use<> {
-        let late_at = self.queue.iter().find_map(|(answer, _)| match answer {
-            PendingAnswer::Ready(_) => None,
-            PendingAnswer::Later(handled, _) => Some(handled.at + self.limits.patience(self.usual_wait)),
+        let late_at = self.queue.iter().find_map(|pending| match pending {
+            (PendingAnswer::Ready(_), _) | (_, Kind::Commit(_)) => None,
+            (PendingAnswer::Later(handled, _), _) => Some(handled.at + self.limits.patience(self.usual_wait)),
         });
         move || late_at.is_none_or(|late_at| Instant::now() < late_at)
     }

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::peer_watch::PeerWatch;
-use super::pending::{Handled, PendingAnswers};
+use super::pending::{Handled, PendingAnswers, api_key_of};
 use super::{InFlightLimits, RequestHandler, wait_for_signal};
 use kavka_api::{ConnectionContext, LastContext, ListenerScope, RequestError, ResponsePart};
 use kavka_io::alarm::with_alarm;
@@ -129,6 +129,10 @@ impl SimConnection {
         handler: &dyn RequestHandler,
         request: Bytes,
     ) -> Result<(), MustClose> {
+        let (api_key, request_bytes) = (api_key_of(&request), request.len());
+        if self.pending.must_finish_before(api_key) {
+            self.write_all_pending().await?;
+        }
         let watch = PeerWatch::of(context, &request);
         let mut handling = Box::pin(watch.handle(handler, (context, last), request));
         let answer = loop {
@@ -145,9 +149,11 @@ impl SimConnection {
         match answer {
             // The peer has closed the connection while the request waited.
             None => {}
-            Some(Ok(answer)) => self
-                .pending
-                .push(answer, Handled::now(), last.take_idempotent_partition()),
+            Some(Ok(answer)) => self.pending.push(
+                answer,
+                Handled::now(api_key, request_bytes),
+                last.take_only_partition(),
+            ),
             // The handler wants the connection closed, as after a failed produce with acks=0.
             Some(Err(RequestError::Unanswered(_))) => {
                 self.write_all_pending().await?;

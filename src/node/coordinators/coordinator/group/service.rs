@@ -26,8 +26,8 @@ use crate::futures::join_all;
 use crate::leader_offsets::LeaderOffsets;
 use crate::runtime::driver::AppendConfig;
 use crate::runtime::{
-    CoordinatorRuntime, OperationContext, Outcome, PartitionLog, RuntimeConfig, TopicChanges, TransactionEnd,
-    coordinator_error,
+    CoordinatorRuntime, OperationContext, Outcome, PartitionLog, QueuedWrite, RuntimeConfig, TopicChanges,
+    TransactionEnd, coordinator_error,
 };
 use crate::topic_partitions::CoordinatorPartitions;
 use kavka_concepts::node_report::NodeReport;
@@ -171,8 +171,18 @@ impl GroupCoordinatorService {
         + Send
         + 'static,
     ) -> Result<T, ErrorCode> {
-        let written = self.runtime.write(self.partition_for(&group_id), operation);
-        written.await.map_err(|error| coordinator_error(error.code))
+        self.begin_write(group_id, operation).await?.committed().await
+    }
+
+    async fn begin_write<T: Send + 'static>(
+        &self,
+        group_id: GroupId,
+        operation: impl FnOnce(&mut GroupShard, &OperationContext) -> Result<GroupOutcome<T>, ApiError>
+        + Send
+        + 'static,
+    ) -> Result<QueuedWrite<T>, ErrorCode> {
+        let queued = self.runtime.begin_write(self.partition_for(&group_id), operation);
+        queued.await.map_err(|error| coordinator_error(error.code))
     }
 
     /// Like `runtime.write`, for an operation that may run an assignor. A large assignment is computed on the
@@ -296,10 +306,10 @@ impl GroupCoordinatorService {
         &self,
         request: OffsetCommitRequest,
         knows_member_epochs: bool,
-    ) -> Result<OffsetCommitResponse, ErrorCode> {
+    ) -> Result<QueuedWrite<OffsetCommitResponse>, ErrorCode> {
         self.check_not_replaced(&request.group_id)?;
         // As in Kafka, offsets may be committed for the empty group id.
-        let result = self.write(request.group_id.clone(), move |shard, context| {
+        let result = self.begin_write(request.group_id.clone(), move |shard, context| {
             shard.commit_offsets(context, &request, knows_member_epochs)
         });
         result.await
@@ -310,9 +320,9 @@ impl GroupCoordinatorService {
         request: TxnOffsetCommitRequest,
         guard: Option<VerificationGuard>,
         knows_member_epochs: bool,
-    ) -> Result<TxnOffsetCommitResponse, ErrorCode> {
+    ) -> Result<QueuedWrite<TxnOffsetCommitResponse>, ErrorCode> {
         self.check_not_replaced(&request.group_id)?;
-        let result = self.write(not_empty(&request.group_id)?, move |shard, context| {
+        let result = self.begin_write(not_empty(&request.group_id)?, move |shard, context| {
             shard.commit_transactional_offsets(context, &request, guard, knows_member_epochs)
         });
         result.await

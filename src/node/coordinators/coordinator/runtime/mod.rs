@@ -21,6 +21,7 @@ mod task;
 pub(crate) mod timer;
 
 pub use log::{PartitionLog, ReplicaLog, coordinator_error, error_code};
+pub use runtime::QueuedWrite;
 pub(crate) use runtime::{CoordinatorRuntime, RuntimeConfig};
 pub use shard::{
     CoordinatorShard, Effect, OperationContext, Outcome, ProducerIdAndEpoch, Token, TopicChanges,

@@ -44,6 +44,21 @@ impl<S: CoordinatorShard> Drop for PartitionHandle<S> {
     }
 }
 
+pub struct QueuedWrite<T>(oneshot::Receiver<Result<T, ApiError>>);
+
+impl<T> QueuedWrite<T> {
+    pub(crate) async fn response(self) -> Result<T, ApiError> {
+        self.0.await.map_err(|_| ErrorCode::NotCoordinator)?
+    }
+
+    /// Waits until its records are committed. An error is one for a client.
+    pub async fn committed(self) -> Result<T, ErrorCode> {
+        self.response()
+            .await
+            .map_err(|error| coordinator_error(error.code))
+    }
+}
+
 pub(crate) struct CoordinatorRuntime<S: CoordinatorShard> {
     environment: Arc<TaskEnvironment<S>>,
     executor: Handle,
@@ -204,13 +219,22 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
         partition: i32,
         operation: impl FnOnce(&mut S, &OperationContext) -> Result<Outcome<S, T>, ApiError> + Send + 'static,
     ) -> Result<T, ApiError> {
+        self.begin_write(partition, operation).await?.response().await
+    }
+
+    /// Returns when the operation is queued, so that each later one of the partition runs after it.
+    pub async fn begin_write<T: Send + 'static>(
+        &self,
+        partition: i32,
+        operation: impl FnOnce(&mut S, &OperationContext) -> Result<Outcome<S, T>, ApiError> + Send + 'static,
+    ) -> Result<QueuedWrite<T>, ApiError> {
         let (sender, receiver) = oneshot::channel();
         let event = ShardEvent::Write {
             parked: None,
             operation: Box::new(move |shard, context| respond_on_commit(operation(shard, context), sender)),
         };
         self.send(partition, event).await?;
-        receiver.await.map_err(|_| ErrorCode::NotCoordinator)?
+        Ok(QueuedWrite(receiver))
     }
 
     /// Runs an operation whose request may be parked, as a JoinGroup is. The shard sends the reply with

@@ -16,6 +16,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::PartitionErrors;
 use super::shard::{MarkerSink, TransactionMarkers, TransactionShard};
@@ -43,8 +44,9 @@ pub trait MarkerWriter: Send + Sync + 'static {
 
 /// A transaction whose markers are being written.
 pub(super) struct EndingTransaction {
-    /// This closes when the transaction is complete. The producer's next transaction can wait on it.
-    pub ended: watch::Receiver<()>,
+    /// It turns true when the completion is in the shard's queue, and closes when the task ends.
+    pub is_completing: watch::Receiver<bool>,
+    pub markers_began: Instant,
     pub decided_ms: i64,
     pub unmarked: Arc<UnmarkedPartitions>,
 }
@@ -77,10 +79,11 @@ impl MarkerSink for ShardMarkerSink {
         let (sender, partition, epoch) = (self.sender.clone(), self.partition, self.coordinator_epoch);
         let mut shard_alive = self.alive.subscribe();
         // The task owns `running`, so the channel closes when the task ends.
-        let (running, ended) = watch::channel(());
+        let (running, is_completing) = watch::channel(false);
         let unmarked = Arc::new(Mutex::new(markers.partitions.clone()));
         let transaction = EndingTransaction {
-            ended,
+            is_completing,
+            markers_began: Instant::now(),
             decided_ms: markers.decided_ms,
             unmarked: unmarked.clone(),
         };
@@ -92,12 +95,12 @@ impl MarkerSink for ShardMarkerSink {
             tokio::select! {
                 biased;
                 _ = shard_alive.changed() => {}
-                () = sender.finish(partition, epoch, &markers, &unmarked) => {}
+                () = sender.finish(partition, epoch, &markers, &unmarked, &running) => {}
             }
             // The task removes only its own entry. The producer's next transaction may have replaced that.
             let mut ending = sender.ending.lock();
             let entry = ending.get(&markers.transactional_id);
-            if entry.is_some_and(|entry| entry.ended.same_channel(&running.subscribe())) {
+            if entry.is_some_and(|entry| entry.is_completing.same_channel(&running.subscribe())) {
                 ending.remove(&markers.transactional_id);
             }
         });
@@ -111,6 +114,7 @@ impl MarkerSender {
         coordinator_epoch: i32,
         markers: &TransactionMarkers,
         unmarked: &UnmarkedPartitions,
+        is_completing: &watch::Sender<bool>,
     ) {
         let producer = ProducerIdAndEpoch {
             producer_id: markers.producer_id,
@@ -128,18 +132,30 @@ impl MarkerSender {
             info!(%transactional_id, %error, "a newer coordinator or producer has fenced a marker");
             return;
         }
-        self.complete(partition, producer, markers).await;
+        self.complete(partition, producer, markers, is_completing).await;
     }
 
     /// Has the shard write CompleteCommit or CompleteAbort, and retries until that is committed.
-    async fn complete(&self, partition: i32, producer: ProducerIdAndEpoch, markers: &TransactionMarkers) {
+    async fn complete(
+        &self,
+        partition: i32,
+        producer: ProducerIdAndEpoch,
+        markers: &TransactionMarkers,
+        is_completing: &watch::Sender<bool>,
+    ) {
         let transactional_id = &markers.transactional_id;
         while let Some(runtime) = self.runtime.upgrade() {
             let (id, decided_ms) = (transactional_id.clone(), markers.decided_ms);
             let version = TransactionVersion::finalized_in(&self.metadata.load());
-            let written = runtime.write(partition, move |shard, context| {
+            let queued = runtime.begin_write(partition, move |shard, context| {
                 shard.complete(context, &id, producer, decided_ms, version)
             });
+            let written = async {
+                let queued = queued.await?;
+                // The first record of the next transaction follows in the same log, so one sync serves both.
+                is_completing.send_replace(true);
+                queued.response().await
+            };
             match written.await.map_err(|error| error.code) {
                 // INVALID_PRODUCER_ID_MAPPING means that the transactional id is gone.
                 Ok(()) | Err(ErrorCode::InvalidProducerIdMapping) => return,

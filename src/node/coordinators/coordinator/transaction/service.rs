@@ -30,6 +30,10 @@ use kavka_record::compression::Compression;
 use kavka_replica::ProducerIdManager;
 use kavka_telemetry::info;
 
+/// A request that waits holds up its connection, so none waits for markers that seem stuck.
+const MARKERS_AWAITED_BY_PRODUCER: Duration = Duration::from_secs(1);
+/// A leader's request also holds up the transactions of other producers.
+const MARKERS_AWAITED_BY_LEADER: Duration = Duration::from_millis(50);
 /// Kafka's default. It is used only until the topic exists, when no broker coordinates anything.
 const DEFAULT_PARTITIONS: i32 = 50;
 /// At most this many partitions of `__transaction_state` are loaded at the same time.
@@ -193,6 +197,11 @@ impl TransactionCoordinatorService {
         {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
+        let patience = match client_version.supports_epoch_bump() {
+            true => MARKERS_AWAITED_BY_LEADER,
+            false => MARKERS_AWAITED_BY_PRODUCER,
+        };
+        self.await_markers(&transaction.transactional_id, patience).await;
         let version = self.transaction_version();
         let added = self.runtime.write(partition, move |shard, context| {
             let (id, producer) = (&transaction.transactional_id, transaction.producer);
@@ -281,6 +290,10 @@ impl TransactionCoordinatorService {
         client_version: TransactionVersion,
     ) -> Result<ProducerIdAndEpoch, ErrorCode> {
         let partition = self.checked_partition(&transaction.transactional_id)?;
+        // Without a new epoch for each transaction, a stale request that waited could end the next one.
+        if client_version.supports_epoch_bump() {
+            (self.await_markers(&transaction.transactional_id, MARKERS_AWAITED_BY_PRODUCER)).await;
+        }
         let version = self.transaction_version();
         let written = self.write_with_producer_id(partition, move |shard, context, new_id| {
             let (id, producer) = (&transaction.transactional_id, transaction.producer);
@@ -289,10 +302,14 @@ impl TransactionCoordinatorService {
         self.confirm_leadership_if_fatal(partition, written.await).await
     }
 
-    /// If this id's markers are being written, returns a channel that closes when its transaction is
-    /// complete.
-    pub fn ended(&self, transactional_id: &StrBytes) -> Option<watch::Receiver<()>> {
-        Some(self.ending.lock().get(transactional_id)?.ended.clone())
+    /// A producer begins its next transaction while the markers of its last one are written. Apache Kafka
+    /// answers CONCURRENT_TRANSACTIONS then, and the pause before the retry is longer than the markers take.
+    async fn await_markers(&self, transactional_id: &StrBytes, patience: Duration) {
+        let ending = (self.ending.lock().get(transactional_id))
+            .map(|it| (it.is_completing.clone(), it.markers_began + patience));
+        if let Some((mut is_completing, deadline)) = ending {
+            let _ = tokio::time::timeout_at(deadline, is_completing.wait_for(|it| *it)).await;
+        }
     }
 
     fn checked_partition(&self, transactional_id: &str) -> Result<i32, ErrorCode> {

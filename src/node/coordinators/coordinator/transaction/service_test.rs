@@ -336,11 +336,8 @@ async fn marker_that_is_refused_is_sent_again() {
     *fixture.partitions.refusals.lock().unwrap() =
         vec![ErrorCode::NotLeaderOrFollower, ErrorCode::NotEnoughReplicas];
     fixture.commit(producer(0)).await.unwrap();
-    assert_eq!(
-        fixture.add(producer(0)).await,
-        Err(ErrorCode::ConcurrentTransactions)
-    );
-    fixture.until(TransactionState::CompleteCommit).await;
+    // The next transaction begins only when the last one is complete.
+    assert_eq!(fixture.add(producer(0)).await, Ok(()));
     assert_eq!(fixture.markers().len(), 3);
 }
 
@@ -355,7 +352,7 @@ async fn marker_whose_way_panics_is_sent_again() {
     let completed = tokio::time::timeout(Duration::from_secs(10), completed).await;
     assert!(completed.is_ok(), "the transaction stays prepared");
     assert_eq!(fixture.markers().len(), 1);
-    assert!(fixture.service.ended(&id()).is_none());
+    assert!(fixture.service.ending.lock().is_empty());
     assert_eq!(fixture.add(producer(1)).await, Ok(()));
 }
 
@@ -384,30 +381,31 @@ async fn marker_that_is_fenced_late_is_sent_with_the_epoch_of_now() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_for_the_end_of_a_transaction_is_told_when_its_markers_are_there() {
-    let fixture = Fixture::new(2).await;
-    fixture.init().await.unwrap();
-    assert!(fixture.service.ended(&id()).is_none());
-    fixture.add(producer(0)).await.unwrap();
-    let (release, held) = oneshot::channel();
-    *fixture.partitions.held.lock().unwrap() = Some(held);
-    fixture.commit(producer(0)).await.unwrap();
-    let mut waiting = [(); 2].map(|()| fixture.service.ended(&id()).unwrap());
-    for waiting in &mut waiting {
-        let early = tokio::time::timeout(Duration::from_secs(1), waiting.changed()).await;
-        assert!(early.is_err(), "told before the markers were written");
+async fn next_transaction_waits_for_the_markers_of_the_last_unless_they_seem_stuck() {
+    for (held_ms, expected) in [(30, Ok(())), (5000, Err(ErrorCode::ConcurrentTransactions))] {
+        let fixture = Fixture::new(2).await;
+        fixture.init().await.unwrap();
+        fixture.add(producer(0)).await.unwrap();
+        let (release, held) = oneshot::channel();
+        *fixture.partitions.held.lock().unwrap() = Some(held);
+        fixture.commit(producer(0)).await.unwrap();
+        let began = tokio::time::Instant::now();
+        let add = async { (fixture.add(producer(1)).await, began.elapsed().as_millis()) };
+        let release = async {
+            tokio::time::sleep(Duration::from_millis(held_ms)).await;
+            release.send(()).unwrap();
+        };
+        assert_eq!(tokio::join!(add, release).0, (expected, held_ms.min(50).into()));
+        fixture
+            .until(if expected.is_ok() {
+                TransactionState::Ongoing
+            } else {
+                TransactionState::CompleteCommit
+            })
+            .await;
+        assert_eq!(fixture.add(producer(1)).await, Ok(()));
+        assert!(fixture.service.ending.lock().is_empty());
     }
-    assert_eq!(
-        fixture.add(producer(1)).await,
-        Err(ErrorCode::ConcurrentTransactions)
-    );
-    release.send(()).unwrap();
-    for mut waiting in waiting {
-        let told = tokio::time::timeout(Duration::from_secs(10), waiting.changed()).await;
-        assert!(told.is_ok(), "not told of the end");
-    }
-    assert_eq!(fixture.add(producer(1)).await, Ok(()));
-    assert!(fixture.service.ended(&id()).is_none());
 }
 
 #[tokio::test(start_paused = true)]
@@ -473,7 +471,7 @@ async fn behind_those_that_are_ready() {
 }
 
 /// Ends a transaction, lets its task go on for so many turns, and then begins and ends another with the same
-/// epoch at once, in the same millisecond. Whether it could begin.
+/// epoch at once, in the same millisecond. Whether it could end.
 async fn end_another_after(turns: usize) -> bool {
     let fixture = Fixture::new(0).await;
     fixture.init().await.unwrap();
@@ -489,12 +487,9 @@ async fn end_another_after(turns: usize) -> bool {
         behind_those_that_are_ready().await;
     }
     let (added, committed) = tokio::join!(fixture.add(producer(0)), fixture.commit(producer(0)));
-    if added.is_err() {
-        assert_eq!(
-            added,
-            Err(ErrorCode::ConcurrentTransactions),
-            "after {turns} turns"
-        );
+    assert_eq!(added, Ok(()), "after {turns} turns");
+    // The commit has overtaken an addition that waits for the markers.
+    if committed == Err(ErrorCode::ConcurrentTransactions) {
         return false;
     }
     assert_eq!(committed, Ok(producer(0)), "after {turns} turns");

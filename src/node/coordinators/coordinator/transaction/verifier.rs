@@ -117,21 +117,15 @@ impl TransactionVerifier {
             let must_retry = answers
                 .iter()
                 .any(|(_, error)| *error == ErrorCode::ConcurrentTransactions);
-            if !must_retry || Instant::now() >= deadline {
+            // The coordinator may have waited long for the markers, which have then taken the guards.
+            let is_first_try = pause.is_zero();
+            if !must_retry || !is_first_try && Instant::now() >= deadline {
                 return apply_answers(verified, answers, operation);
             }
-            self.wait_for_previous_transaction(&transaction, pause).await;
+            if !is_first_try {
+                tokio::time::sleep(pause).await;
+            }
             pause = backoff.next_delay();
-        }
-    }
-
-    /// CONCURRENT_TRANSACTIONS means that the producer's previous transaction is still ending. A coordinator
-    /// on this node signals that end. For any other, this only sleeps for `backoff`.
-    async fn wait_for_previous_transaction(&self, transaction: &Transaction, backoff: Duration) {
-        if let Some(mut ended) = self.coordinator.ended(&transaction.transactional_id) {
-            let _ = tokio::time::timeout(self.retry_backoff, ended.changed()).await;
-        } else if !backoff.is_zero() {
-            tokio::time::sleep(backoff).await;
         }
     }
 

@@ -52,7 +52,9 @@ pub(crate) fn audited<'a, R: Audited, Handled>(
     // A connection uses its context again.
     context.was_resent.store(false, Ordering::Relaxed);
     let attempt = RunningChange {
-        context,
+        api_version: context.api_version,
+        correlation_id: context.correlation_id,
+        was_resent: context.was_resent.clone(),
         body: body.clone(),
         response: None,
         deeds: Deeds::new(context, context.api_key),
@@ -62,28 +64,42 @@ pub(crate) fn audited<'a, R: Audited, Handled>(
 }
 
 /// It is recorded when it is dropped, so a request that is cut off is in the trail too.
-struct RunningChange<'a> {
-    context: &'a RequestContext,
+struct RunningChange {
+    api_version: i16,
+    correlation_id: i32,
+    was_resent: Arc<AtomicBool>,
     body: Bytes,
     response: Option<ResponseFrame>,
     deeds: Deeds,
-    report: fn(&mut RunningChange<'_>),
+    report: fn(&mut RunningChange),
 }
 
-impl<'a> RunningChange<'a> {
-    fn around(mut self, handling: Handling<'a>) -> Handling<'a> {
+impl RunningChange {
+    fn around(self, handling: Handling<'_>) -> Handling<'_> {
         Box::pin(async move {
-            let answer = handling.await;
-            if let Ok(Answer::Ready(frame)) = &answer {
-                self.response = Some(frame.clone());
+            let answer = match handling.await? {
+                Answer::Later(later) => {
+                    return Ok(Answer::Later(Box::pin(async move {
+                        let frame = later.await?;
+                        self.end_with(&frame);
+                        Ok(frame)
+                    })));
+                }
+                answer => answer,
+            };
+            if let Answer::Ready(frame) = &answer {
+                self.end_with(frame);
             }
-            drop(self);
-            answer
+            Ok(answer)
         })
+    }
+
+    fn end_with(mut self, response: &ResponseFrame) {
+        self.response = Some(response.clone());
     }
 }
 
-impl Drop for RunningChange<'_> {
+impl Drop for RunningChange {
     fn drop(&mut self) {
         // What has made the handler panic might do so again, and a second panic ends the process.
         if !std::thread::panicking() {
@@ -92,19 +108,18 @@ impl Drop for RunningChange<'_> {
     }
 }
 
-fn report<R: Audited>(change: &mut RunningChange<'_>) {
-    let context = change.context;
-    let Ok(request) = decode::<R>(context.api_key, context.api_version, change.body.clone()) else {
+fn report<R: Audited>(change: &mut RunningChange) {
+    let Ok(request) = decode::<R>(change.deeds.request, change.api_version, change.body.clone()) else {
         return;
     };
     let response = change.response.take().and_then(|frame| {
         let bytes = Bytes::from(Vec::from_iter(frame.walkable().map(|(bytes, _)| bytes)).concat());
         let without_size = bytes.slice(size_of::<i32>()..);
-        kavka_client::decode_response::<R>(without_size, context.api_version, context.correlation_id).ok()
+        kavka_client::decode_response::<R>(without_size, change.api_version, change.correlation_id).ok()
     });
     change
         .deeds
-        .record(&request, response.as_ref(), &context.was_resent);
+        .record(&request, response.as_ref(), &change.was_resent);
 }
 
 /// What a deed is done to: a resource, and for the offsets of a group also their topic.

@@ -12,9 +12,12 @@ use bytes::Bytes;
 
 use super::forwarding;
 use crate::context::{ListenerScope, RequestContext};
-use crate::reply::{Answer, ErrorResponse, Reply, ResponseFrame, ResponseHead, ResponsePart};
+use crate::reply::{
+    Answer, BoxFuture, ErrorResponse, Reply, ResponseFrame, ResponseHead, ResponsePart,
+    SMALL_REQUEST_BYTES_MAX,
+};
 use crate::request::{activity_request, decode};
-use crate::request_error::RequestError;
+use crate::request_error::{EncodeError, RequestError};
 use crate::row::{Check, Handling, Refuse};
 use kavka_protocol::{ApiError, ApiKey, Decodable, Encodable, ErrorCode};
 
@@ -57,20 +60,39 @@ where
                 Ok(Answer::Ready(head.frame(parts)?))
             }
             Ok(Reply::Encoded(parts)) => Ok(counted(context, &body, head.frame(parts)?)),
-            // The connection's next request may start while this response waits, as after a produce.
             Ok(Reply::TwoStage(later)) => {
-                let (view, key) = (context.listener_view().clone(), context.api_key);
-                Ok(Answer::Later(Box::pin(async move {
-                    let frame = head.encode(&later.await)?;
-                    view.count_errors(key, head.api_version, &[], &frame);
-                    Ok(frame)
-                })))
+                let encoded = Box::pin(async move { head.encode(&later.await) });
+                answer_later(context, body, encoded).await
             }
             Ok(Reply::Nothing) => Ok(Answer::Nothing),
             Ok(Reply::CloseConnection) => Err(RequestError::Unanswered(context.api_key.name())),
             Err(error) => answer_failure(context, body, error, refuse::<Request, Response>),
         }
     })
+}
+
+/// The connection's next request may start while this response waits.
+async fn answer_later(
+    context: &RequestContext,
+    mut body: Bytes,
+    encoded: BoxFuture<Result<ResponseFrame, EncodeError>>,
+) -> Result<Answer, RequestError> {
+    let (view, key, version) = (
+        context.listener_view().clone(),
+        context.api_key,
+        context.api_version,
+    );
+    if key == ApiKey::Produce {
+        // Its response names all that an error is about, so the records need not be kept.
+        body = Bytes::new();
+    } else if body.len() > SMALL_REQUEST_BYTES_MAX {
+        return Ok(counted(context, &body, encoded.await?));
+    }
+    Ok(Answer::Later(Box::pin(async move {
+        let frame = encoded.await?;
+        view.count_errors(key, version, &body, &frame);
+        Ok(frame)
+    })))
 }
 
 /// Passes the body on to the active controller. `check` and `refuse` are the functions of those names below,

@@ -60,7 +60,7 @@ pub(crate) async fn forward<R: Request>(
     version: i16,
 ) -> Result<R::Response, ApiError> {
     check_in_touch(context)?;
-    forward_detached(context, request, version, &context.was_resent).await
+    forward_detached(context, request, version, &*context.was_resent).await
 }
 
 /// The same with a future that may outlive `context`.

@@ -31,7 +31,7 @@ use super::produce_request::{FIRST_VERSION_WITH_TOPIC_IDS, ProduceFields, SentTo
 use super::produce_response::{AnsweredTopic, PartitionOutcome, ResponseLayout};
 use super::{produce_copies, produce_transaction};
 use crate::pipeline::dispatch;
-use crate::reply::ResponseHead;
+use crate::reply::{ResponseHead, SMALL_REQUEST_BYTES_MAX};
 use crate::row::Handling;
 use crate::{Answer, EncodeError, Reply, RequestContext, RequestError, ResponseFrame};
 use kavka_activity::clients::Access;
@@ -40,8 +40,8 @@ use kavka_protocol::messages::{ProduceRequest, ProduceResponse};
 use kavka_protocol::{ApiError, ApiKey, ErrorCode};
 use kavka_record::compression::Compression;
 use kavka_record::{
-    ATTRIBUTES_OFFSET, BatchHeader, COMPRESSION_CODEC_MASK, LENGTH_OFFSET, LOG_OVERHEAD, MAGIC_OFFSET,
-    TRANSACTIONAL_MASK, legacy,
+    ATTRIBUTES_OFFSET, COMPRESSION_CODEC_MASK, LENGTH_OFFSET, LOG_OVERHEAD, MAGIC_OFFSET, TRANSACTIONAL_MASK,
+    legacy,
 };
 use kavka_replica::TopicIdPartition;
 use kavka_replica::error_map::replica_error;
@@ -54,8 +54,6 @@ const ADMIN_CLIENT_ID: &str = "__admin_client";
 /// The highest id of a codec.
 const ZSTD: i16 = Compression::Zstd as i16;
 const FIRST_VERSION_WITH_ZSTD: i16 = 7;
-/// Followers have to copy all that waits, so only small requests may wait in great numbers.
-const SMALL_REQUEST_BYTES_MAX: usize = 32 * 1024;
 
 pub async fn handle(
     context: &RequestContext,
@@ -89,7 +87,6 @@ pub(crate) fn answer_by_hand(context: &RequestContext, body: Bytes) -> Result<Ha
     let Some(fields) = ProduceFields::read(context.api_version, &body) else {
         return Err(body);
     };
-    let is_small_and_idempotent = body.len() <= SMALL_REQUEST_BYTES_MAX && is_one_idempotent_batch(&fields);
     Ok(Box::pin(async move {
         let appended = match context.check_authorizer_is_ready() {
             Ok(()) => append(context, fields).await,
@@ -98,8 +95,10 @@ pub(crate) fn answer_by_hand(context: &RequestContext, body: Bytes) -> Result<Ha
         match appended {
             Ok(FirstStage::Owed(owed)) if owed.appended.is_complete() => Ok(Answer::Ready(owed.frame()?)),
             Ok(FirstStage::Owed(mut owed)) => {
-                if is_small_and_idempotent && let [(partition, _)] = owed.appended.results() {
-                    let _ = context.idempotent_partition.set(partition.key());
+                if body.len() <= SMALL_REQUEST_BYTES_MAX
+                    && let [(partition, _)] = owed.appended.results()
+                {
+                    let _ = context.only_partition.set(partition.key());
                 }
                 Ok(Answer::Later(Box::pin(async move {
                     owed.appended.complete().await;
@@ -111,14 +110,6 @@ pub(crate) fn answer_by_hand(context: &RequestContext, body: Bytes) -> Result<Ha
             Err(error) => dispatch::fail::<ProduceRequest, ProduceResponse>(context, body, error),
         }
     }))
-}
-
-fn is_one_idempotent_batch(fields: &ProduceFields) -> bool {
-    let [topic] = &fields.topics[..] else { return false };
-    let [(_, Some(batch))] = &topic.partitions[..] else {
-        return false;
-    };
-    BatchHeader::parse(batch).is_ok_and(|header| header.has_producer_id())
 }
 
 /// Runs only the parser of `answer_by_hand`, for fuzzers.

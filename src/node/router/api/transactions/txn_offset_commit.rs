@@ -7,7 +7,7 @@ use crate::groups::committed_topics::{CommitResults, CommitTopic};
 use crate::topics::cut_off;
 use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_concepts::TopicPartition;
-use kavka_coordinator::runtime::coordinator_error;
+use kavka_coordinator::runtime::{QueuedWrite, coordinator_error};
 use kavka_coordinator::transaction::{SupportedOperation, Transaction};
 use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
 use kavka_protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponseTopic;
@@ -40,25 +40,24 @@ pub async fn handle(
     }
     let asked = request.topics.clone();
     // A broker that has lost touch with the controller sends the producer to look for another coordinator.
-    let committed = commit(context, request)
-        .await
-        .map_err(|error| cut_off::redirect(context, error));
-    answer.finish(&asked, committed.map(|committed| committed.topics));
-    Ok(Reply::Value(adapt_for_old_producers(
-        context.api_version,
-        response(answer),
-    )))
+    let queued = (commit(context, request).await).map_err(|error| cut_off::redirect(context, error));
+    let api_version = context.api_version;
+    Ok(Reply::TwoStage(Box::pin(async move {
+        let committed = async { queued?.committed().await }.await;
+        answer.finish(&asked, committed.map(|committed| committed.topics));
+        adapt_for_old_producers(api_version, response(answer))
+    })))
 }
 
 fn response(answer: CommitResults<TxnOffsetCommitResponseTopic>) -> TxnOffsetCommitResponse {
     TxnOffsetCommitResponse::default().with_topics(answer.topics)
 }
 
-/// Verifies the group's partition with the transaction coordinator, and then commits the offsets.
+/// Verifies the group's partition with the transaction coordinator, and then queues the commit.
 async fn commit(
     context: &RequestContext,
     request: TxnOffsetCommitRequest,
-) -> Result<TxnOffsetCommitResponse, ErrorCode> {
+) -> Result<QueuedWrite<TxnOffsetCommitResponse>, ErrorCode> {
     let broker = &context.broker;
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);

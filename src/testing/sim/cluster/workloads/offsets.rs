@@ -1,10 +1,11 @@
 //! Commits offsets through the group coordinator. A stable offset is never older than an acknowledged commit.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use super::super::world::World;
 use super::admin::Topic;
-use super::client::{Client, pause, text, topic_of};
+use super::client::{Client, OpenConnection, pause, text, topic_of};
 use super::producers::PLAIN;
 use super::{Activities, Activity, Workload};
 use kavka_concepts::TopicPartition;
@@ -47,7 +48,23 @@ async fn keep_committing(mut committer: Client, activity: &Activity) {
     let mut acknowledged = -1;
     // A commit without an acknowledgement may take effect at any later time.
     let mut uncertain = BTreeSet::new();
-    for offset in (0..).take_while(|_| activity.goes_on()) {
+    for offset in (3..).step_by(4).take_while(|_| activity.goes_on()) {
+        if fastrand::u8(..4) == 0 {
+            let id = committer.guess_leader(&OFFSETS.partition(0));
+            let (committed, fetched) = committer
+                .commit_without_waiting(id, &partition, offset - 3..offset)
+                .await;
+            uncertain.extend((offset - 3..offset).filter(|it| !committed.contains(it)));
+            acknowledged = committed.last().copied().unwrap_or(acknowledged);
+            if let Some(found) = fetched.filter(|_| !committed.is_empty()) {
+                let is_right = found == acknowledged || uncertain.contains(&found);
+                let has_lost = committer.invariants.borrow().has_lost(OFFSETS.name);
+                assert!(
+                    is_right || has_lost,
+                    "{found} is fetched behind the commit of {acknowledged}"
+                );
+            }
+        }
         let is_committed = committer.commit_offset(&partition, offset).await.is_ok();
         if is_committed {
             acknowledged = offset;
@@ -70,7 +87,63 @@ async fn keep_committing(mut committer: Client, activity: &Activity) {
     }
 }
 
+fn commit_request(group: &str, partition: &TopicPartition, offset: i64) -> OffsetCommitRequest {
+    let committed = OffsetCommitRequestPartition::default()
+        .with_partition_index(partition.partition)
+        .with_committed_offset(offset);
+    let topic = OffsetCommitRequestTopic::default()
+        .with_name(topic_of(partition))
+        .with_partitions(vec![committed]);
+    OffsetCommitRequest::default()
+        .with_group_id(GroupId(text(group)))
+        .with_topics(vec![topic])
+}
+
+fn fetch_request(group: &str, partition: &TopicPartition) -> OffsetFetchRequest {
+    let topic = OffsetFetchRequestTopic::default()
+        .with_name(topic_of(partition))
+        .with_partition_indexes(vec![partition.partition]);
+    OffsetFetchRequest::default()
+        .with_group_id(GroupId(text(group)))
+        .with_topics(Some(vec![topic]))
+}
+
 impl Client {
+    /// Sends the commits and an OffsetFetch to this broker at once. Returns the offsets that were
+    /// acknowledged, and the one that was fetched.
+    pub async fn commit_without_waiting(
+        &self,
+        id: i32,
+        partition: &TopicPartition,
+        offsets: Range<i64>,
+    ) -> (Vec<i64>, Option<i64>) {
+        let mut acknowledged = Vec::new();
+        let fetched = async {
+            let connection = OpenConnection::to(id).await?;
+            for offset in offsets.clone() {
+                connection.send(
+                    COMMIT_VERSION,
+                    offset as i32,
+                    &commit_request(GROUP, partition, offset),
+                );
+            }
+            connection.send(FETCH_VERSION, -1, &fetch_request(GROUP, partition));
+            for offset in offsets {
+                let response = connection
+                    .receive::<OffsetCommitRequest>(COMMIT_VERSION, offset as i32)
+                    .await?;
+                acknowledged.extend((response.topics[0].partitions[0].error_code == 0).then_some(offset));
+            }
+            let response = connection
+                .receive::<OffsetFetchRequest>(FETCH_VERSION, -1)
+                .await?;
+            let found = response.topics.first()?.partitions.first()?;
+            (found.error_code == 0).then_some(found.committed_offset)
+        };
+        let fetched = fetched.await;
+        (acknowledged, fetched)
+    }
+
     pub async fn commit_offset(&mut self, partition: &TopicPartition, offset: i64) -> Result<(), ErrorCode> {
         self.commit_offset_of(GROUP, partition, offset).await
     }
@@ -81,15 +154,7 @@ impl Client {
         partition: &TopicPartition,
         offset: i64,
     ) -> Result<(), ErrorCode> {
-        let committed = OffsetCommitRequestPartition::default()
-            .with_partition_index(partition.partition)
-            .with_committed_offset(offset);
-        let topic = OffsetCommitRequestTopic::default()
-            .with_name(topic_of(partition))
-            .with_partitions(vec![committed]);
-        let request = OffsetCommitRequest::default()
-            .with_group_id(GroupId(text(group)))
-            .with_topics(vec![topic]);
+        let request = commit_request(group, partition, offset);
         let error_of = |response: &OffsetCommitResponse| response.topics[0].partitions[0].error_code;
         // The coordinator is the leader of the only partition of the offsets topic.
         self.send(&OFFSETS.partition(0), COMMIT_VERSION, request, error_of)
@@ -103,13 +168,7 @@ impl Client {
         group: &str,
         partition: &TopicPartition,
     ) -> Result<i64, ErrorCode> {
-        let topic = OffsetFetchRequestTopic::default()
-            .with_name(topic_of(partition))
-            .with_partition_indexes(vec![partition.partition]);
-        let request = OffsetFetchRequest::default()
-            .with_group_id(GroupId(text(group)))
-            .with_topics(Some(vec![topic]))
-            .with_require_stable(true);
+        let request = fetch_request(group, partition).with_require_stable(true);
         let error_of = |response: &OffsetFetchResponse| match response.error_code {
             0 => response.topics[0].partitions[0].error_code,
             error => error,
