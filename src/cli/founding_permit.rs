@@ -12,6 +12,7 @@ use super::{CliError, founding};
 use kavka_config::KafkaConfig;
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_io::disk::Disk;
+use kavka_io::private_files::FOUNDING_PERMIT;
 use kavka_log::meta_properties::MetaPropertiesEnsemble;
 use kavka_raft::RaftEndpoint;
 use kavka_raft::files::storage::{
@@ -19,8 +20,6 @@ use kavka_raft::files::storage::{
     write_bootstrap_checkpoint,
 };
 use kavka_server::formatting::{DynamicVoter, FormatOptions, InitialControllers};
-
-const MARK: &str = ".kavka_may_found";
 
 /// Fails unless this is the only node that may hold a permit.
 pub(super) fn check(config: &KafkaConfig, options: &FormatOptions) -> Result<(), CliError> {
@@ -46,7 +45,7 @@ pub(super) fn move_to_disk(disk: &dyn Disk, config: &KafkaConfig, permit: &Path)
             permit.display()
         );
     }
-    let mark = config.metadata_log_dir.join(MARK);
+    let mark = config.metadata_log_dir.join(FOUNDING_PERMIT);
     disk.write_atomically(&mark, b"")
         .map_err(|error| CliError::in_file(&mark, error))
 }
@@ -61,7 +60,7 @@ pub(super) fn use_up(
     let Some(ids) = ensemble
         .formatted
         .get(dir)
-        .filter(|_| disk.exists(&dir.join(MARK)))
+        .filter(|_| disk.exists(&dir.join(FOUNDING_PERMIT)))
     else {
         return Ok(());
     };
@@ -92,7 +91,7 @@ pub(super) fn use_up(
         };
         write_bootstrap_checkpoint(disk, dir, &checkpoint, SystemClock::new().now_ms())?;
     }
-    Ok(disk.remove_file(&dir.join(MARK))?)
+    Ok(disk.remove_file(&dir.join(FOUNDING_PERMIT))?)
 }
 
 /// Formatting leaves only the bootstrap checkpoint, whose name begins with offset 0 and epoch 0.

@@ -97,6 +97,8 @@ pub struct NodeReport {
     pub self_healing: Option<HealingReport>,
     /// All brokers that are in maintenance.
     pub in_maintenance: Vec<i32>,
+    /// The broker that has given up its leaderships because its disk is slow.
+    pub slow_broker: Option<i32>,
     /// Each node sets this, because the tools of 0.4.0 otherwise take it for one that ignores that list.
     pub knows_maintenance: bool,
 }

@@ -19,6 +19,8 @@ pub mod lookout;
 pub mod memory;
 pub mod no_wait;
 pub mod platform;
+pub mod private_files;
+pub mod recent_syncs;
 pub mod seldom;
 pub mod signals;
 #[cfg(any(test, feature = "testing"))]

@@ -55,6 +55,10 @@ pub(super) fn on_sync(path: &Path, time: Duration) {
     }
 }
 
+pub(super) fn sync_time_of_turn() -> Duration {
+    SYNC_TIME.get()
+}
+
 /// No time passes during a turn, so the caller lets the time of its syncs pass afterwards.
 fn with_sync_time<T>(turn: impl FnOnce() -> T) -> (T, Duration) {
     SYNC_TIME.take();

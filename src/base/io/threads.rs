@@ -9,7 +9,7 @@
 //! | --- | --- |
 //! | data: one for each processor, plus one | broker listeners, appends, replica fetchers, coordinators |
 //! | blocking pool | syncs, cold reads, long work, assignors, stalled disks (`disk_gate.rs`) |
-//! | lanes of a log directory | one writes its journal, and up to 32 sync segments, for `acks=all` |
+//! | lanes of a log directory | up to six write its journal, and up to 32 sync segments, for `acks=all` |
 //! | bulk: two to four | large requests, small ones with large answers (`bulk.rs`), remote reads |
 //! | control: three | controller listeners, the controller, heartbeats, raft's requests |
 //! | one each | raft, the metadata loader, log lines, HTTP, the console, each page or look-up |
@@ -101,6 +101,25 @@ pub fn is_simulated() -> bool {
     return SimThreads::current().is_some();
     #[cfg(not(any(test, feature = "testing")))]
     false
+}
+
+/// The time for a worker's turns. A simulation sets it.
+pub fn now() -> Instant {
+    tokio::time::Instant::now().into_std()
+}
+
+/// Measures work that syncs. No time passes during a simulated turn, so there it adds up the syncs.
+pub fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+    #[cfg(any(test, feature = "testing"))]
+    if is_simulated() {
+        let before = super::sim_threads::sync_time_of_turn();
+        return (
+            work(),
+            super::sim_threads::sync_time_of_turn().saturating_sub(before),
+        );
+    }
+    let began = Instant::now();
+    (work(), began.elapsed())
 }
 
 /// How many threads may share a piece of work for which `wanted` are configured.

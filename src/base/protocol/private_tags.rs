@@ -44,3 +44,5 @@ pub const PARTITION_COUNT_TAG: i32 = 27_520;
 pub const PROVISIONAL_TAG: i32 = 27_521;
 /// In BrokerHeartbeat: the defaults of topics that the broker's file sets.
 pub const FILE_SUMMARY_TAG: i32 = 27_520;
+/// In BrokerHeartbeat: one byte that says which of the broker's last syncs were slow.
+pub const RECENT_SYNCS_TAG: i32 = 27_522;

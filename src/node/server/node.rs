@@ -325,6 +325,9 @@ impl Node {
         let (broker, plane, config) = (&self.broker, &self.plane, &self.environment.config);
         // With these reports, the controller can choose the best log for a partition without a leader.
         lifecycle.report_logs(broker.replica_manager.log_reports()).await;
+        let logs = Arc::downgrade(broker.replica_manager.log_manager());
+        let recent_syncs = move || logs.upgrade().map(|logs| logs.recent_syncs()).unwrap_or_default();
+        lifecycle.report_syncs(recent_syncs).await;
         lifecycle.set_ready_to_unfence().await;
         if !lifecycle.unfenced().await {
             return Err(self.refused("unfence"));

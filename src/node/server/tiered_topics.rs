@@ -11,7 +11,7 @@ use super::{NodeEnvironment, ServerError};
 use kavka_concepts::ConfigResourceType;
 use kavka_config::{KafkaConfig, tiering};
 use kavka_io::disk::Disk;
-use kavka_log::TIER_MARK;
+use kavka_io::private_files::TIER_MARK;
 use kavka_metadata::{MetadataDelta, MetadataImage, MetadataPublisher};
 use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use kavka_remote::store::SegmentStore;

@@ -19,7 +19,8 @@ pub struct Layout {
     pub brokers: Vec<Broker>,
     /// By name.
     pub(crate) partitions: Vec<PartitionLayout>,
-    pub(super) in_maintenance: Vec<i32>,
+    /// These brokers get no leaderships, because they are in maintenance or have a slow disk.
+    pub(super) avoided_leaders: Vec<i32>,
     pub(super) topic_ids: BTreeMap<Arc<str>, u128>,
     /// For each topic, how long each live broker would keep its records. It is empty if all brokers agree.
     /// A topic whose retention is unknown has an entry without brokers.
@@ -188,7 +189,7 @@ impl Layout {
             };
             let can_lead = partition.isr.contains(&preferred.broker)
                 && !preferred.is_offline
-                && !self.in_maintenance.contains(&preferred.broker);
+                && !self.avoided_leaders.contains(&preferred.broker);
             leader != preferred.broker && can_lead && !drain.covers(self, preferred)
         };
         let due = self.partitions.iter().filter(is_due).filter(|it| !it.is_moving());

@@ -91,8 +91,10 @@ pub(super) fn look_with_reports(
                 Err(error) => silence = Err(error),
             }
         }
-        let in_maintenance = reports.values().flat_map(|it| it.in_maintenance.iter().copied());
-        layout.in_maintenance = Vec::from_iter(BTreeSet::from_iter(in_maintenance));
+        let avoided = reports
+            .values()
+            .flat_map(|it| it.in_maintenance.iter().copied().chain(it.slow_broker));
+        layout.avoided_leaders = Vec::from_iter(BTreeSet::from_iter(avoided));
         heed_full_disks(&mut layout, &reports);
         Ok((layout, silence.map(|()| reports)))
     })

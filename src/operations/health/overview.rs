@@ -528,6 +528,11 @@ impl Overview {
         });
     }
 
+    /// It has given up its leaderships. The brokers would also name it under a controller that ignores this.
+    pub(crate) fn slow_broker(&self) -> Option<i32> {
+        self.controller_report.as_ref()?.slow_broker
+    }
+
     /// The reports of all brokers and of the active controller.
     pub(crate) fn reports(&self) -> impl Iterator<Item = &NodeReport> {
         let of_brokers = self.brokers.values().flat_map(|broker| &broker.report);

@@ -18,8 +18,8 @@ use std::sync::Arc;
 
 use kavka_concepts::activity::changes::Change;
 use kavka_io::disk::{Disk, OpenMode};
+use kavka_io::private_files::CHANGES;
 
-const NAME: &str = ".kavka_changes";
 pub(super) const FILE_BYTES_MAX: usize = 16 << 20;
 /// The line of a clean stop always finds room.
 const LAST_LINE_BYTES_MAX: usize = 1024;
@@ -61,7 +61,7 @@ impl ChangesFile {
     }
 
     pub(super) fn path(&self) -> PathBuf {
-        self.dir.join(NAME)
+        self.dir.join(CHANGES)
     }
 
     fn read(&self) -> io::Result<Vec<u8>> {
@@ -145,7 +145,7 @@ impl ChangesFile {
 
     pub(super) fn replace(&mut self, lines: &str) -> io::Result<()> {
         self.check_room(lines.len())?;
-        let (path, temporary) = (self.path(), self.dir.join(format!("{NAME}.tmp")));
+        let (path, temporary) = (self.path(), self.dir.join(format!("{CHANGES}.tmp")));
         let write = || {
             let file = self.disk.open(&temporary, OpenMode::CreateTruncate)?;
             if let Some(real) = file.as_file() {

@@ -77,13 +77,12 @@ pub use types::{
 };
 pub use unified_log::append::ValidatedAppend;
 pub use unified_log::copy::{SegmentCopy, SegmentIndexes};
-pub use unified_log::durable::DurableEndListener;
+pub use unified_log::durable::{DurableEndListener, Promise};
 pub use unified_log::marked::CopyAppendError;
 pub use unified_log::preparation::PlannedAppend;
 pub use unified_log::retention::Retention;
 pub use unified_log::scrub::ScrubStats;
 pub use unified_log::search::search_batch;
-pub use unified_log::tier_state::TIER_MARK;
 pub use unified_log::tiered::{LocalBeginning, LocalSegment, LogOutline};
 pub use unified_log::{OffsetListener, UnifiedLog};
 

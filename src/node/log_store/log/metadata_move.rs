@@ -21,10 +21,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::dirs::partition_files::remove_if_exists;
-use super::dirs::reserve;
 use super::manager::LOCK_FILE;
 use super::meta_properties::CLUSTER_METADATA_DIR_NAME;
 use kavka_io::disk::{Disk, DiskLock, OpenMode};
+use kavka_io::private_files::RESERVE;
 use kavka_telemetry::{info, warn};
 
 const SCRAP: &str = ".metadata-scrap";
@@ -139,7 +139,7 @@ impl<'a> MetadataMove<'a> {
         }
         if dir != self.target {
             // The old directory may be out of use from now on. If it is not, it gets its reserve again.
-            let reserve = dir.join(reserve::FILE_NAME);
+            let reserve = dir.join(RESERVE);
             remove_if_exists(self.disk, &reserve).map_err(at(&reserve))?;
         }
         if !is_set_aside {

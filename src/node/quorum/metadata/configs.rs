@@ -3,10 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::notes;
 use kavka_collections::shared_map::SharedMap;
 use kavka_concepts::maintenance::{MAINTENANCE_BROKERS, brokers_in};
 use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_protocol::records::metadata::ConfigRecord;
+
+/// Why a broker should not lead. Where one of two such brokers must, it is that with the lesser reason.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Avoidance {
+    SlowDisk,
+    Maintenance,
+}
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ConfigsImage {
@@ -30,6 +38,23 @@ impl ConfigsImage {
         let configs = self.get(&ConfigResource::broker_default());
         let list = configs.and_then(|configs| configs.get(MAINTENANCE_BROKERS));
         brokers_in(list.map_or("", String::as_str))
+    }
+
+    pub fn slow_broker(&self) -> Option<i32> {
+        self.get(&notes::resource())?
+            .get(notes::SLOW_BROKER)?
+            .parse()
+            .ok()
+    }
+
+    /// The brokers that lead only where no other can.
+    pub fn avoided_leaders(&self) -> BTreeMap<i32, Avoidance> {
+        let slow = self.slow_broker().map(|id| (id, Avoidance::SlowDisk));
+        let in_maintenance = self.in_maintenance().into_iter();
+        BTreeMap::from_iter(
+            slow.into_iter()
+                .chain(in_maintenance.map(|id| (id, Avoidance::Maintenance))),
+        )
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&ConfigResource, &Arc<BTreeMap<String, String>>)> {

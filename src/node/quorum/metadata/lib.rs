@@ -43,7 +43,7 @@ mod topics;
 
 pub use cache::MetadataCache;
 pub use cluster::{BrokerRegistration, ClusterImage, ControllerRegistration, Endpoint};
-pub use configs::ConfigsImage;
+pub use configs::{Avoidance, ConfigsImage};
 pub use delta::{LocalReplicaChanges, MetadataDelta, PartitionInfo, TopicsDelta};
 pub use features::FeaturesImage;
 pub use image::{MetadataImage, MetadataProvenance, ReplayError};

@@ -25,11 +25,13 @@ const REGISTRY_TOPIC: &str = "kavka.schema.registry.topic";
 /// A summary leaves out the retention of a file that sets none.
 pub const DEFAULT_RETENTION_MS: i64 = 7 * 24 * 3_600_000;
 
+/// The id of the broker that has given up its leaderships because its disk is slow.
+pub const SLOW_BROKER: &str = "kavka.slow.broker";
 /// The broker's id follows.
 const SUMMARY_PREFIX: &str = "kavka.summary.of.broker.";
 const SUMMARY_BYTES_MAX: usize = 1000;
 
-fn resource() -> ConfigResource {
+pub(crate) fn resource() -> ConfigResource {
     ConfigResource::broker(-1)
 }
 

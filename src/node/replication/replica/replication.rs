@@ -210,8 +210,8 @@ impl ReplicaManager {
     }
 
     fn successor(&self, partition: &Partition) -> Option<i32> {
-        let in_maintenance = self.metadata.load().configs.in_maintenance();
-        partition.state().successor(&in_maintenance)
+        let avoided = self.metadata.load().configs.avoided_leaders();
+        partition.state().successor(&avoided)
     }
 
     /// Leaves the ISR of a partition whose log could not be created on a full disk, so that writes go on.

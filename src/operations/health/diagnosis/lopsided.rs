@@ -119,8 +119,10 @@ fn displaced_leaders(case: &Case<'_>, partitions: &[&Partition]) -> Option<Findi
     let displaced = partitions
         .iter()
         .filter(|partition| {
-            let is_due =
-                |id: &i32| partition.leader != Some(*id) && !case.overview.in_maintenance.contains(id);
+            let is_due = |id: &i32| {
+                ![partition.leader, case.overview.slow_broker()].contains(&Some(*id))
+                    && !case.overview.in_maintenance.contains(id)
+            };
             partition.replicas.first().is_some_and(is_due)
         })
         .count();

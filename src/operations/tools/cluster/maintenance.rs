@@ -60,11 +60,12 @@ enum Reason {
     NoOtherInSync,
     OthersInMaintenance,
     NotInSync,
+    SlowDisk,
     Pending,
 }
 
 /// Each reason with its name in JSON and its text.
-const REASONS: [(Reason, &str, &str); 5] = [
+const REASONS: [(Reason, &str, &str); 6] = [
     (Reason::OnlyReplica, "only_replica", "There is no other replica"),
     (
         Reason::NoOtherInSync,
@@ -77,6 +78,7 @@ const REASONS: [(Reason, &str, &str); 5] = [
         "All replicas in sync are in maintenance",
     ),
     (Reason::NotInSync, "not_in_sync", "Until its replica is in sync"),
+    (Reason::SlowDisk, "slow_disk", "Until its disk is fast"),
     (
         Reason::Pending,
         "pending",
@@ -86,15 +88,15 @@ const REASONS: [(Reason, &str, &str); 5] = [
 
 impl Reason {
     /// Returns `None` if the leadership is where it should be, as far as `broker` is concerned.
-    fn of(partition: &Partition, broker: i32, in_maintenance: &[i32]) -> Option<Self> {
-        let leads = partition.leader == Some(broker);
+    fn of(partition: &Partition, broker: i32, view: &View) -> Option<Self> {
+        let (leads, in_maintenance) = (partition.leader == Some(broker), &view.in_maintenance);
         if !in_maintenance.contains(&broker) {
             let is_owed = !leads && partition.replicas.first() == Some(&broker);
             let is_in_sync = partition.isr.contains(&broker) && partition.leader.is_some();
-            return is_owed.then_some(if is_in_sync {
-                Self::Pending
-            } else {
-                Self::NotInSync
+            return is_owed.then_some(match is_in_sync {
+                true if view.slow_broker == Some(broker) => Self::SlowDisk,
+                true => Self::Pending,
+                false => Self::NotInSync,
             });
         }
         leads.then(|| match partition.isr[..] {
@@ -108,6 +110,7 @@ impl Reason {
 
 struct View {
     in_maintenance: Vec<i32>,
+    slow_broker: Option<i32>,
     metadata: Metadata,
 }
 
@@ -124,6 +127,7 @@ impl View {
         };
         Ok(Self {
             in_maintenance: report.in_maintenance,
+            slow_broker: report.slow_broker,
             metadata: cluster.metadata(None).await?,
         })
     }
@@ -132,8 +136,7 @@ impl View {
     fn unmoved(&self, broker: i32) -> impl Iterator<Item = (&str, i32, Reason)> {
         self.metadata.known_topics().flat_map(move |(name, topic)| {
             let partitions = topic.partitions.iter();
-            partitions
-                .filter_map(move |it| Some((name, it.index, Reason::of(it, broker, &self.in_maintenance)?)))
+            partitions.filter_map(move |it| Some((name, it.index, Reason::of(it, broker, self)?)))
         })
     }
 
@@ -268,6 +271,7 @@ async fn end_while_ignored(call: &Call, cluster: &Cluster, node: i32) -> ToolRes
     }
     let view = View {
         in_maintenance,
+        slow_broker: None,
         metadata: cluster.metadata(None).await?,
     };
     view.show(call, cluster, &[node]).await

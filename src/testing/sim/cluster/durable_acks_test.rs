@@ -2,16 +2,21 @@
 //!
 //! They begin as those of `scenarios_test` do: A leads, and all replicas hold the acknowledged record x.
 
+use std::path::Path;
+
 use super::scenarios_test::{A, B, C, Scene, TOPIC, loses_records_without, passes, variants};
+use super::setup::DATA_DIR;
 use super::workloads::client::Client;
 use crate::isolation::Isolated;
+use kavka_io::disk::Disk;
+use kavka_io::private_files::JOURNAL;
 use kavka_io::switches::{Rule, switch_off};
 
 const D: i32 = 4;
 
 impl Scene {
     /// Writes the next record of the producer of x.
-    fn acknowledge_at(&mut self, id: i32, value: u64) {
+    pub(super) fn acknowledge_at(&mut self, id: i32, value: u64) {
         self.produce(id, self.producer, value).unwrap();
         self.producer.next += 1;
     }
@@ -60,6 +65,8 @@ fn records_are_lost_behind_a_hole_if_only_they_are_journaled() {
 /// A journals a record that nobody else gets, and then replaces it with one of B.
 fn power_goes_after_a_truncation(variant: u64) {
     let mut scene = Scene::new(variant, &[A, B]);
+    // That thread would clear the entry.
+    scene.world.stall_thread(A, "log-background", 60_000);
     let links = [(A, B), (B, A)];
     scene.world.network.cut(&links);
     assert!(scene.produce(A, scene.producer, 1).is_err());
@@ -189,6 +196,37 @@ fn cancelled_move_removes_its_leader_once_another_copy_is_durable() {
         scene.cut_all_power();
         assert_eq!(scene.recover(), 2);
     });
+}
+
+#[test]
+fn records_are_durable_again_soon_after_the_journal_or_a_mark_was_removed() {
+    for (is_journal, writes_again) in [(true, true), (true, false), (false, true), (false, false)] {
+        passes(move |variant| {
+            let mut scene = Scene::new(variant, &[A, B]);
+            scene.acknowledge_at(A, 1);
+            let (disk, folder) = (
+                scene.world.machine(A).disk.clone(),
+                Path::new(DATA_DIR).join("t-0"),
+            );
+            let mut names = disk.list(&folder).unwrap().into_iter().map(|(name, _)| name);
+            let mark = names
+                .find(|name| name.to_string_lossy().ends_with(".deleted"))
+                .unwrap();
+            let path = if is_journal {
+                folder.with_file_name(JOURNAL)
+            } else {
+                folder.join(mark)
+            };
+            disk.remove_file(&path).unwrap();
+            disk.sync_dir(path.parent().unwrap()).unwrap();
+            scene.world.run_for(600);
+            if writes_again {
+                scene.acknowledge_at(A, 2);
+            }
+            scene.cut_all_power();
+            assert_eq!(scene.recover(), 2 + i64::from(writes_again));
+        });
+    }
 }
 
 fn random_faults_find(rule: Rule) {

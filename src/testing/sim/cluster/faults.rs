@@ -9,6 +9,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -56,6 +57,8 @@ kinds! {
         RemovedFolder,
         FlippedBit,
         FullDisk,
+        /// Each sync takes so long that the broker may give up its leaderships.
+        SlowDisk,
         Pause,
         StalledThread,
         ClockJump,
@@ -84,7 +87,7 @@ kinds! {
 }
 
 /// Each fault with its weight.
-const FAULTS: [(Fault, usize); 22] = [
+const FAULTS: [(Fault, usize); 23] = [
     (Fault::Kill, 6),
     (Fault::KillAll, 1),
     (Fault::Stop, 3),
@@ -98,6 +101,7 @@ const FAULTS: [(Fault, usize); 22] = [
     (Fault::RemovedFolder, 2),
     (Fault::FlippedBit, 2),
     (Fault::FullDisk, 1),
+    (Fault::SlowDisk, 2),
     (Fault::Pause, 3),
     (Fault::StalledThread, 2),
     (Fault::ClockJump, 2),
@@ -110,12 +114,13 @@ const FAULTS: [(Fault, usize); 22] = [
 ];
 
 /// These take effect whenever their victim runs.
-const UNCONDITIONAL: [Fault; 11] = [
+const UNCONDITIONAL: [Fault; 12] = [
     Fault::Kill,
     Fault::KillAll,
     Fault::Stop,
     Fault::StopAll,
     Fault::FullDisk,
+    Fault::SlowDisk,
     Fault::Pause,
     Fault::StalledThread,
     Fault::ClockJump,
@@ -160,6 +165,7 @@ const STALLED_THREADS: [&str; 6] = [
 enum Sequel {
     Mend(Vec<(HostId, HostId)>),
     FreeDisk(HostId),
+    SetSyncTime(HostId, Duration),
     SetClock(HostId),
     PowerOn(HostId),
     /// The patience of whoever has sent SIGTERM ends.
@@ -352,6 +358,7 @@ impl Injector<'_> {
             Fault::FlippedBit if self.can_repair(id) => self.flip_bit(fault, id, &partition, i64::MAX),
             Fault::FlippedBit => {}
             Fault::FullDisk => self.fill_disk(id),
+            Fault::SlowDisk => self.slow_down_disk(id),
             Fault::Pause => self.world.pause(id, duration_ms()),
             Fault::StalledThread => self.world.stall_thread(id, pick(&STALLED_THREADS), duration_ms()),
             Fault::ClockJump => self.move_clock(id),
@@ -739,6 +746,21 @@ impl Injector<'_> {
         self.sequels.after(duration_ms, Sequel::FreeDisk(id));
     }
 
+    fn slow_down_disk(&mut self, id: HostId) {
+        let (usual, slow) = (
+            self.world.machine(id).slowness.0,
+            Duration::from_millis(pick(&[50, 350, 350])),
+        );
+        if usual < Duration::from_millis(50) {
+            let duration_ms = 3000 + duration_ms();
+            note(format_args!(
+                "the syncs of node {id} take {slow:?} for {duration_ms} ms"
+            ));
+            self.world.machine(id).slowness.0 = slow;
+            self.sequels.after(duration_ms, Sequel::SetSyncTime(id, usual));
+        }
+    }
+
     /// Cuts a node off from some of the others, in one direction or in both.
     fn cut_off(&mut self, id: HostId, mut others: Vec<HostId>) {
         others.retain(|other| *other != id);
@@ -812,6 +834,7 @@ impl Injector<'_> {
                 machine.disk.set_capacity(None);
                 machine.was_full_ms = Some(now_ms());
             }
+            Sequel::SetSyncTime(id, time) => self.world.machine(id).slowness.0 = time,
             Sequel::SetClock(id) => self.world.machine(id).wall_offset_ms.store(0, Ordering::Relaxed),
             Sequel::PowerOn(id) => self.world.network.power_on(id),
             Sequel::KillIfStopping(id) => {

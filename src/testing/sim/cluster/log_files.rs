@@ -8,12 +8,12 @@ use uuid::Uuid;
 use super::setup::DATA_DIRS;
 use kavka_concepts::TopicPartition;
 use kavka_io::disk::Disk;
+use kavka_io::private_files::JOURNAL;
 use kavka_io::sim_disk::SimDisk;
 use kavka_log::checkpoint::parse_partition_metadata;
 use kavka_log::{Folder, FolderKind};
 use kavka_record::{BatchHeader, Batches, crc_is_valid};
 
-const JOURNAL: &str = ".kavka_journal";
 const ENTRY_MAGIC: &[u8] = b"\xF7KJ\x01";
 const ENTRY_HEADER_BYTES: usize = 44;
 

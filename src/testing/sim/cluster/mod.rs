@@ -43,6 +43,7 @@ mod rolls_test;
 mod scenarios_test;
 mod self_healing;
 mod setup;
+mod slow_disks_test;
 mod status_test;
 mod tiering_test;
 mod timings;

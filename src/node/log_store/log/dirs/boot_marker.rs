@@ -9,9 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::dirs::partition_files::remove_if_exists;
 use kavka_io::disk::Disk;
+use kavka_io::private_files::BOOT_MARKER;
 use kavka_telemetry::debug;
-
-const BOOT_MARKER: &str = ".kavka_boot";
 
 #[derive(Debug)]
 pub(crate) struct BootMarker {

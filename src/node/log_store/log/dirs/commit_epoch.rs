@@ -9,19 +9,21 @@ use std::sync::atomic::Ordering;
 
 use super::partition_files::PartitionFiles;
 use crate::LogError;
-
-const PREFIX: &str = ".kavka_commit_epoch_";
+use kavka_io::private_files::COMMIT_EPOCH_PREFIX;
 
 impl PartitionFiles {
     pub(crate) fn find_commit_epoch<'a>(&self, names: impl Iterator<Item = &'a str>) {
-        let epochs = names.filter_map(|name| name.strip_prefix(PREFIX)?.parse().ok());
+        let epochs = names.filter_map(|name| name.strip_prefix(COMMIT_EPOCH_PREFIX)?.parse().ok());
         self.commit_epoch
             .store(epochs.max().unwrap_or(0), Ordering::Release);
     }
 
     /// The epoch is durable when this returns. It never falls.
     pub(crate) fn store_commit_epoch(&self, epoch: i32) -> Result<(), LogError> {
-        let (name, before) = (|epoch| format!("{PREFIX}{epoch}"), self.commit_epoch());
+        let (name, before) = (
+            |epoch| format!("{COMMIT_EPOCH_PREFIX}{epoch}"),
+            self.commit_epoch(),
+        );
         if epoch <= before {
             return Ok(());
         }

@@ -26,21 +26,61 @@ pub(crate) fn gap_mark_name() -> String {
     file_name(offset, kind) + CLEANED_SUFFIX
 }
 
+/// The offset has a plus sign and as many leading zeros as its digits add up to, so that a changed digit
+/// shows. Version 1 of the file has no room for another kind of checksum, and its readers skip these.
+fn text_of(offset: i64) -> String {
+    let sum_of_digits = offset
+        .to_string()
+        .chars()
+        .filter_map(|it| it.to_digit(10))
+        .sum::<u32>();
+    format!(
+        "{TEXT_BEFORE_OFFSET}+{}{offset}\n",
+        "0".repeat(sum_of_digits as usize)
+    )
+}
+
+/// Earlier releases wrote only the offset.
+fn offset_in(text: &str) -> Option<i64> {
+    let offset = offset_after(TEXT_BEFORE_OFFSET, text)?;
+    (text == text_of(offset) || text == format!("{TEXT_BEFORE_OFFSET}{offset}\n")).then_some(offset)
+}
+
 impl PartitionFiles {
     /// A damaged mark counts as none.
     pub(crate) fn read_gap_mark(&self) -> Result<Option<i64>, LogError> {
         let text = self.log_dir.read_text(&self.path(&gap_mark_name()))?;
-        Ok(text.and_then(|text| offset_after(TEXT_BEFORE_OFFSET, &text)))
+        Ok(text.and_then(|text| offset_in(&text)))
     }
 
     /// The mark is durable when this returns.
     pub(crate) fn write_gap_mark(&self, offset: i64) -> Result<(), LogError> {
-        let text = format!("{TEXT_BEFORE_OFFSET}{offset}\n");
-        self.log_dir.write_text(&self.path(&gap_mark_name()), &text)
+        self.log_dir
+            .write_text(&self.path(&gap_mark_name()), &text_of(offset))
     }
 
     pub(crate) fn remove_gap_mark(&self) -> Result<(), LogError> {
         self.remove(&self.path(&gap_mark_name()))?;
         self.sync_folder()
+    }
+}
+
+#[cfg(test)]
+mod gap_mark_test {
+    use super::*;
+
+    #[test]
+    fn no_flipped_bit_is_believed_and_the_release_before_reads_the_offset() {
+        for offset in [0, 1, 10, 909, 123_456, i64::MAX] {
+            let text = text_of(offset);
+            assert_eq!(offset_in(&text), Some(offset));
+            assert_eq!(offset_after(TEXT_BEFORE_OFFSET, &text), Some(offset));
+            for bit in 0..8 * text.len() {
+                let mut bytes = text.clone().into_bytes();
+                bytes[bit / 8] ^= 1 << (bit % 8);
+                assert_eq!(offset_in(&String::from_utf8_lossy(&bytes)), None);
+            }
+        }
+        assert_eq!(offset_in(&format!("{TEXT_BEFORE_OFFSET}17\n")), Some(17));
     }
 }

@@ -37,9 +37,11 @@ use self::unsynced::Unsynced;
 use super::checkpoint::{PartitionOffsets, format_offsets, parse_offsets};
 use super::error::is_unreadable;
 use super::segment::batch_scanner::ScanError;
+use super::unified_log::durable::journal::Journal;
 use super::unified_log::durable::lanes::Lanes;
 use super::{LogDirFailureListener, LogError};
 use kavka_io::disk::{Disk, OpenMode};
+use kavka_io::threads;
 use kavka_telemetry::{error, warn};
 
 /// A checkpoint with at most this many entries costs little more than its syncs, so it is rewritten for each
@@ -77,6 +79,7 @@ pub struct LogDir {
     pub deferred: DeferredWork,
     /// A file by which the next start knows that even the unflushed records have survived in the page cache.
     pub(crate) boot_marker: BootMarker,
+    pub(crate) journal: Arc<Journal>,
     pub(crate) lanes: Lanes,
 }
 
@@ -102,6 +105,7 @@ impl LogDir {
             cleaner_checkpoint: Mutex::default(),
             topic_ids: Mutex::default(),
             deferred: DeferredWork::default(),
+            journal: Arc::default(),
             lanes: Lanes::default(),
         })
     }
@@ -231,7 +235,10 @@ impl LogDir {
     pub(crate) fn write_checkpoint(&self, name: &str, offsets: &PartitionOffsets) -> Result<(), LogError> {
         self.sync_deletions()?;
         let (path, text) = (self.path.join(name), format_offsets(name, offsets));
-        self.with_reserve(|| self.write_text(&path, &text))
+        let (written, time) = threads::timed(|| self.with_reserve(|| self.write_text(&path, &text)));
+        // It syncs the file and the directory. These periodic writes show a slow disk on an idle broker too.
+        self.note_sync_time(time / 2);
+        written
     }
 
     pub(crate) fn has_checkpoint(&self, name: &str) -> bool {
@@ -250,6 +257,8 @@ impl LogDir {
             let removed = self.disk.remove_file(&path);
             written.and(removed)
         };
-        probe().map_err(|error| self.write_failed(&path, "writing", error))
+        let (probed, time) = threads::timed(probe);
+        self.note_sync_time(time);
+        probed.map_err(|error| self.write_failed(&path, "writing", error))
     }
 }

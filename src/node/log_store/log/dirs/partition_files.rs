@@ -16,6 +16,7 @@ use super::deferred::Deletion;
 use super::open_file_cache::FileHandle;
 use super::unsynced::Unsynced;
 use crate::LogError;
+use crate::checkpoint::PARTITION_METADATA;
 use crate::segment::LogSegment;
 use kavka_config::LogConfig;
 use kavka_io::disk::{Disk, OpenMode, is_no_space};
@@ -63,6 +64,21 @@ pub(crate) fn remove_if_exists(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     }
 }
 
+/// The file with the topic id goes last, so that a start still knows whose remains a crash has left.
+fn move_files(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
+    let mut names = disk.list(from)?;
+    names.sort_by_key(|(name, _)| name == Path::new(PARTITION_METADATA));
+    disk.create_dir_all(to)?;
+    for (name, is_folder) in names {
+        match is_folder {
+            true => move_files(disk, &from.join(&name), &to.join(&name))?,
+            false => disk.rename(&from.join(&name), &to.join(&name))?,
+        }
+    }
+    disk.sync_dir(to)?;
+    disk.remove_dir_all(from)
+}
+
 /// A partition's folder. It is renamed when the log is deleted, found to be a stray, or moved.
 #[derive(Debug)]
 pub struct PartitionDir {
@@ -87,7 +103,16 @@ impl PartitionDir {
 
     pub fn rename(&self, disk: &dyn Disk, to: PathBuf) -> io::Result<()> {
         let _renaming = self.renaming.lock();
-        disk.rename(&self.path.load(), &to)?;
+        let from = self.path();
+        match disk.rename(&from, &to) {
+            // overlayfs renames no folder that has come with a container's image.
+            Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
+                // It copies each file that it renames, so the disk may fill halfway. The way back copies
+                // nothing.
+                move_files(disk, &from, &to).inspect_err(|_| _ = move_files(disk, &to, &from))?;
+            }
+            renamed => renamed?,
+        }
         self.path.store(Arc::new(to));
         Ok(())
     }

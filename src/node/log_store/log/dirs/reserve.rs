@@ -14,9 +14,9 @@ use super::LogDir;
 use super::partition_files::remove_if_exists;
 use crate::LogError;
 use kavka_io::disk::{DiskSpace, OpenMode, is_no_space};
+use kavka_io::private_files::RESERVE;
 use kavka_telemetry::{error, warn};
 
-pub(crate) const FILE_NAME: &str = ".kavka_reserve";
 const CHUNK_BYTES: u64 = 64 * 1024;
 /// The first slice that a write gets. Each further one is twice as large.
 const SLICE_BYTES: u64 = 8 * 1024;
@@ -64,6 +64,17 @@ impl Reserve {
         self.wanted.load(Ordering::Relaxed)
     }
 
+    /// A file system that copies on write frees what one sync has written only as a whole. So a sync ends
+    /// the part of each use, and the parts are whole quarters.
+    fn quarter_bytes(&self) -> u64 {
+        let quarter = self.wanted_bytes() / 4;
+        if quarter < CHUNK_BYTES {
+            quarter
+        } else {
+            quarter - quarter % CHUNK_BYTES
+        }
+    }
+
     pub(super) fn is_whole(&self) -> bool {
         self.held.load(Ordering::Relaxed) >= self.wanted_bytes()
     }
@@ -71,7 +82,7 @@ impl Reserve {
 
 impl LogDir {
     fn reserve_path(&self) -> PathBuf {
-        self.path.join(FILE_NAME)
+        self.path.join(RESERVE)
     }
 
     /// The caller holds `setting`. A file system that does not tell its space gets no reserve.
@@ -115,8 +126,8 @@ impl LogDir {
         mut write: impl FnMut() -> Result<T, E>,
     ) -> Result<T, E> {
         let kept = match purpose {
-            ReserveUse::Partitions => self.reserve.wanted_bytes() / 2,
-            ReserveUse::MetadataRecords => self.reserve.wanted_bytes() / 4,
+            ReserveUse::Partitions => 2 * self.reserve.quarter_bytes(),
+            ReserveUse::MetadataRecords => self.reserve.quarter_bytes(),
             ReserveUse::LastResort => 0,
         };
         let mut slice = SLICE_BYTES;
@@ -172,7 +183,10 @@ impl LogDir {
         if goal <= held {
             return;
         }
-        if let Err(error) = self.extend_reserve(held, goal)
+        let quarter = self.reserve.quarter_bytes();
+        let ends = [held, quarter, 2 * quarter, goal].map(|end| end.clamp(held, goal));
+        let mut parts = ends.array_windows().filter(|[from, to]| from < to);
+        if let Err(error) = parts.try_for_each(|[from, to]| self.extend_reserve(*from, *to))
             && !is_no_space(&error)
         {
             warn!("cannot write {}: {error}", self.reserve_path().display());

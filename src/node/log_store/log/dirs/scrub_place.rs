@@ -6,9 +6,7 @@
 
 use super::LogDir;
 use kavka_concepts::TopicPartition;
-
-const FILE: &str = ".kavka_scrub";
-const DAMAGE_FILE: &str = ".kavka_damage";
+use kavka_io::private_files::{KNOWN_DAMAGE, SCRUB_PLACE};
 
 /// A segment to read. A round goes in the order of this type.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,21 +34,21 @@ impl ScrubPlace {
 
 impl LogDir {
     pub(crate) fn read_scrub_place(&self) -> Option<ScrubPlace> {
-        self.read_places(FILE).pop()
+        self.read_places(SCRUB_PLACE).pop()
     }
 
     /// `None` means that the round is over.
     pub(crate) fn store_scrub_place(&self, place: Option<&ScrubPlace>) {
-        self.store_places(FILE, place);
+        self.store_places(SCRUB_PLACE, place);
     }
 
     pub(crate) fn read_damaged_places(&self) -> Vec<ScrubPlace> {
-        self.read_places(DAMAGE_FILE)
+        self.read_places(KNOWN_DAMAGE)
     }
 
     /// Returns false if that has failed.
     pub(crate) fn store_damaged_places(&self, places: &[ScrubPlace]) -> bool {
-        self.store_places(DAMAGE_FILE, places)
+        self.store_places(KNOWN_DAMAGE, places)
     }
 
     fn read_places(&self, file: &str) -> Vec<ScrubPlace> {

@@ -17,6 +17,7 @@ use crate::LogError;
 use kavka_concepts::node_report::Shortage;
 use kavka_io::clock::{AtomicMonotonicMs, Clock};
 use kavka_io::disk::{DiskSpace, OpenMode, is_no_space};
+use kavka_io::private_files::TRIAL_PREFIX;
 use kavka_telemetry::{error, info};
 
 /// A full directory needs this much free space to reopen. It is more than the removal of a partly written
@@ -203,7 +204,7 @@ impl LogDir {
     /// Spreads `bytes` over new files, and removes them again. The bytes are random, so that no file system
     /// can compress them.
     fn run_trial(&self, bytes: u64) -> io::Result<()> {
-        let paths = (0..TRIAL_FILES).map(|index| self.path.join(format!(".kavka_trial_{index}")));
+        let paths = (0..TRIAL_FILES).map(|index| self.path.join(format!("{TRIAL_PREFIX}{index}")));
         let bytes_of_a_file = bytes / TRIAL_FILES;
         let mut chunk = vec![0; bytes_of_a_file.clamp(1, TRIAL_BYTES) as usize];
         fastrand::Rng::with_seed(bytes).fill(&mut chunk);

@@ -15,8 +15,8 @@ use uuid::Uuid;
 use super::LogDir;
 use crate::LogError;
 use kavka_io::disk::OpenMode;
+use kavka_io::private_files::TOPIC_IDS;
 
-const TOPIC_IDS: &str = ".kavka_topic_ids";
 /// The file is rewritten without its outdated lines when it has doubled, and grown by this many bytes.
 const GROWTH_MIN: u64 = 4096;
 

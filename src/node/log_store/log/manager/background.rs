@@ -12,6 +12,7 @@ use std::time::Duration;
 use super::{ManagedDir, in_parallel};
 use crate::checkpoint::{HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT, RECOVERY_POINT_CHECKPOINT};
 use crate::dirs::LogDir;
+use crate::unified_log::durable::release::tending_interval_ms;
 use crate::{LogError, LogManager, UnifiedLog};
 use kavka_io::clock::MonotonicMs;
 use kavka_io::threads::{self, Worker};
@@ -65,6 +66,7 @@ enum LogTask {
     Retention,
     ProducerExpiration,
     Flush,
+    Journal,
     Checkpoint(&'static str),
 }
 
@@ -76,7 +78,7 @@ struct ScheduledTask {
 }
 
 struct TaskSchedule {
-    tasks: [ScheduledTask; 6],
+    tasks: [ScheduledTask; 7],
 }
 
 impl TaskSchedule {
@@ -107,6 +109,7 @@ impl TaskSchedule {
                     LogTask::Checkpoint(LOG_START_OFFSET_CHECKPOINT),
                     intervals.log_start_offset_checkpoint_ms,
                 ),
+                first_run_in(tending_interval_ms(), LogTask::Journal, tending_interval_ms()),
                 // This first run comes after one interval, or after the initial delay if that is shorter.
                 first_run_in(
                     high_watermark_ms.min(delay_ms),
@@ -207,6 +210,7 @@ impl LogManager {
                 LogTask::Flush => {
                     self.flush_in(dir, || clock.monotonic_ms(), |log| schedule.plan_flush_of(log))
                 }
+                LogTask::Journal => dir.dir.tend_journal(clock.monotonic_ms()),
                 LogTask::Checkpoint(name) => {
                     // An error is dropped. The directory has already logged that it is full or offline.
                     _ = self.checkpoint_dir(dir, name);

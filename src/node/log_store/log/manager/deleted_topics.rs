@@ -9,8 +9,8 @@ use super::ManagedDir;
 use crate::LogManager;
 use kavka_concepts::node_report::TroubleKind;
 use kavka_concepts::trouble_list::TroubleList;
+use kavka_io::private_files::DELETED_TOPICS;
 
-const FILE_NAME: &str = ".kavka_deleted_topics";
 const SHOWN_MS: i64 = 86_400_000;
 
 pub(super) type DeletionTimes = BTreeMap<String, i64>;
@@ -32,7 +32,10 @@ impl LogManager {
 
     /// A damaged file only costs a finding, so it is no error.
     pub(super) fn load_deleted_topics(&self, dir: &ManagedDir) {
-        let bytes = self.disk().read(&dir.path().join(FILE_NAME)).unwrap_or_default();
+        let bytes = self
+            .disk()
+            .read(&dir.path().join(DELETED_TOPICS))
+            .unwrap_or_default();
         let mut all = self.deleted_topics.lock();
         for line in String::from_utf8_lossy(&bytes).lines() {
             if let Some((topic, time)) = line.split_once(' ')
@@ -49,7 +52,11 @@ impl LogManager {
         let all = self.deleted_topics.lock().clone();
         if dir.loaded.load(Ordering::Acquire) && all != *dir.stored_deleted_topics.lock() {
             let text = String::from_iter(all.iter().map(|(topic, time_ms)| format!("{topic} {time_ms}\n")));
-            if dir.dir.write_text(&dir.path().join(FILE_NAME), &text).is_ok() {
+            if dir
+                .dir
+                .write_text(&dir.path().join(DELETED_TOPICS), &text)
+                .is_ok()
+            {
                 *dir.stored_deleted_topics.lock() = all;
             }
         }

@@ -260,7 +260,7 @@ impl LogManager {
     }
 
     /// The folders of all partitions in the directory, except that of the metadata log.
-    fn list_folders(&self, dir: &ManagedDir) -> Result<Vec<Folder>, LogError> {
+    pub(super) fn list_folders(&self, dir: &ManagedDir) -> Result<Vec<Folder>, LogError> {
         let names = self
             .disk()
             .list(dir.path())

@@ -6,7 +6,7 @@
 //! A partition's *current log* is the one that is served. During a move it also has a *future log*, the copy
 //! in another directory. A *replacement* is a log that is fetched anew beside the current one. A *stray* is a
 //! log that does not belong on this node, although the metadata does not prove that it was deleted or moved.
-//! It may be the last copy, so it is kept unserved in a `-stray` folder until the operator removes it.
+//! It may be the last copy, so it is kept unserved in a `-stray` folder until its topic is deleted.
 //!
 //! Invariants: a partition has one current log, and that log is in `logs` only when it is fully loaded. The
 //! manager's locks are taken in the order `loading`, `changes`, and before any lock of a log.
@@ -51,6 +51,7 @@ use kavka_concepts::TopicPartition;
 use kavka_config::LogConfig;
 use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::disk::{Disk, DiskLock, is_no_space};
+use kavka_io::recent_syncs::RecentSyncs;
 use kavka_io::threads::{Thread, map_in_parallel};
 use kavka_telemetry::info;
 
@@ -523,6 +524,14 @@ impl LogManager {
     /// Sets `kavka.durable.acks.enable`. It is off until this is called.
     pub fn set_durable_acks(&self, is_enabled: bool) {
         self.context.has_durable_acks.store(is_enabled, Ordering::Relaxed);
+    }
+
+    /// Those of the slowest log directory. Without durable acknowledgements, slow syncs delay no client.
+    pub fn recent_syncs(&self) -> RecentSyncs {
+        let dirs = self.online_dirs().filter(|_| self.context.has_durable_acks());
+        let in_use = dirs.filter(|dir| dir.log_count.load(Ordering::Relaxed) > 0);
+        let all = in_use.map(|dir| dir.dir.recent_syncs());
+        (all.max_by_key(|it| (it.is_slow(), !it.is_sound()))).unwrap_or_default()
     }
 
     pub fn update_topic_config(&self, topic: &str, config: LogConfig) {

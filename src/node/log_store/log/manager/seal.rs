@@ -22,9 +22,7 @@ use uuid::Uuid;
 use super::ManagedDir;
 use crate::dirs::LogDir;
 use crate::{LogError, LogManager, UnifiedLog};
-
-const SEAL: &str = "09223372036854775807.snapshot.deleted";
-const COPY: &str = ".kavka_seal";
+use kavka_io::private_files::{SEAL, SEAL_COPY};
 
 #[derive(Debug)]
 pub(super) struct Seal {
@@ -43,14 +41,14 @@ impl LogManager {
         // A seal that was lost together with the metadata log is no sign of other software.
         let has_metadata = metadata_log.log_end_offset() > 0;
         let check = |dir: &LogDir| {
-            let copy = dir.read_text(&dir.path().join(COPY))?;
+            let copy = dir.read_text(&dir.path().join(SEAL_COPY))?;
             if copy.is_none() || copy == text {
                 return Ok(());
             }
             if has_metadata {
                 dir.discard_topic_ids()?;
             }
-            dir.remove_durably(COPY)
+            dir.remove_durably(SEAL_COPY)
         };
         for managed in self.online_dirs() {
             // An error takes the directory offline, and the node goes on without it.
@@ -81,7 +79,7 @@ impl LogManager {
     }
 
     fn seal_dir(&self, managed: &ManagedDir, text: &str) -> Result<(), LogError> {
-        let copy = managed.path().join(COPY);
+        let copy = managed.path().join(SEAL_COPY);
         if self.disk().exists(&copy) {
             return Ok(());
         }

@@ -92,7 +92,7 @@ fn ids_outlast_the_loss_of_the_metadata_log() {
 fn ids_that_were_never_sealed_count_and_are_corrected() {
     let [untouched, started] = [(); 2].map(|()| {
         let disk = disk_with_new_topic();
-        disk.remove_file(&Path::new("/d").join(COPY)).unwrap();
+        disk.remove_file(&Path::new("/d").join(SEAL_COPY)).unwrap();
         disk
     });
     assert!(!could_get(&untouched, NEW) && could_get(&untouched, OLD));

@@ -39,7 +39,7 @@ impl LogManager {
         self.store_deleted_topics(dir);
         self.store_known_damage(dir);
         self.close_logs(dir)?;
-        dir.dir.lanes.remove_journal(&dir.dir)?;
+        dir.dir.journal.remove(&dir.dir)?;
         let is_loaded = dir.loaded.load(Ordering::Acquire);
         if is_loaded {
             dir.write_checkpoints(&self.logs)?;

@@ -1,14 +1,21 @@
 //! What becomes of a log that is on disk but does not belong on this node.
 //!
 //! The log is deleted only if the metadata proves that its topic was deleted or its partition was moved.
-//! Otherwise the log may be the last copy of records whose metadata was lost. It then stays for ever as a
-//! `-stray` folder, and a metric shows its size. So does a removed log whose folder somebody has put back.
+//! Otherwise the log may be the last copy of records whose metadata was lost. It then stays as a `-stray`
+//! folder until its topic is deleted, and a metric shows its size. A removed log whose folder somebody has
+//! put back becomes a stray too.
 //!
 //! To delete a log, `set_aside_without_sync` renames its folder to `-delete`. The files go later.
 
 use std::path::{Path, PathBuf};
 
-use crate::dirs::folder::Folder;
+use uuid::Uuid;
+
+use crate::checkpoint::{PARTITION_METADATA, parse_partition_metadata};
+use crate::dirs::LogDir;
+use crate::dirs::deferred::Deletion;
+use crate::dirs::folder::{Folder, FolderKind};
+use crate::dirs::partition_files::PartitionDir;
 use crate::{LogError, LogManager, UnifiedLog};
 use kavka_telemetry::{info, warn};
 
@@ -79,9 +86,54 @@ impl LogManager {
     pub(super) fn rename_to_stray(&self, log: &UnifiedLog) -> Result<PathBuf, LogError> {
         let name = Folder::stray_name(log.topic_partition(), self.random_id());
         log.mark_closed();
+        // The journal forgets a log that is gone.
+        log.sync_journaled()?;
         let folder = self.move_folder(log, &name)?;
         self.note_stray(&folder);
         Ok(folder)
+    }
+
+    pub fn has_strays(&self) -> bool {
+        !self.strays.lock().is_empty()
+    }
+
+    /// `delay_ms_of` returns a topic's `file.delete.delay.ms` if the metadata log records its deletion.
+    pub fn delete_strays(&self, delay_ms_of: impl Fn(Uuid) -> Option<i64>) {
+        for dir in self.online_dirs() {
+            let folders = self.list_folders(dir).unwrap_or_default();
+            for folder in folders.iter().filter(|it| it.kind == FolderKind::Stray) {
+                if let Err(error) = self.delete_stray(&dir.dir, folder, &delay_ms_of) {
+                    warn!("the stray log {} of a deleted topic stays: {error}", folder.name);
+                }
+            }
+        }
+    }
+
+    fn delete_stray(
+        &self,
+        dir: &LogDir,
+        folder: &Folder,
+        delay_ms_of: impl Fn(Uuid) -> Option<i64>,
+    ) -> std::io::Result<()> {
+        let path = dir.path().join(&folder.name);
+        let bytes = self
+            .disk()
+            .read(&path.join(PARTITION_METADATA))
+            .unwrap_or_default();
+        let topic_id = parse_partition_metadata(&String::from_utf8_lossy(&bytes));
+        let Some(delay_ms) = topic_id.ok().flatten().and_then(delay_ms_of) else {
+            return Ok(());
+        };
+        info!("the stray log {} is deleted with its topic", path.display());
+        let deleted = dir
+            .path()
+            .join(Folder::deleted_name(&folder.topic_partition, self.random_id()));
+        PartitionDir::new(path.clone()).rename(self.disk(), deleted.clone())?;
+        self.strays.lock().remove(&path);
+        dir.mark_deletion();
+        let due_ms = self.context.clock.monotonic_ms().saturating_add(delay_ms);
+        dir.deferred.delete_at(due_ms, Deletion::Folder(deleted));
+        Ok(())
     }
 
     /// Counts a folder in the metric. A file that cannot be measured counts as empty.
@@ -103,8 +155,6 @@ impl LogManager {
 #[cfg(test)]
 mod strays_test {
     use std::sync::Arc;
-
-    use uuid::Uuid;
 
     use super::*;
     use crate::AppendOrigin;

@@ -49,7 +49,7 @@ pub(crate) struct CheckpointedOffsets {
     pub is_recovery_point_lost: bool,
     pub log_start_offset: i64,
     pub high_watermark: i64,
-    /// The end of the log's last entry in the journal.
+    /// The journal proves that the log has reached this offset.
     pub journaled_end: i64,
     /// True if unflushed records have survived too, because the machine has not restarted since they were
     /// written. A file in the log directory, the boot marker, tells that.

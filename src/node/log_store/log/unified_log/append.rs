@@ -18,6 +18,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::WriterState;
+use super::durable::Promise;
 use super::preparation::PlannedAppend;
 use super::roll::RollSnapshot;
 use crate::producer_state::files::complete_transaction;
@@ -51,8 +52,7 @@ pub struct ValidatedAppend {
     /// The bytes as they came.
     pub records: Bytes,
     pub origin: AppendOrigin,
-    /// True with `acks=all`. The high watermark then passes the batch only once it is durable.
-    pub must_be_durable: bool,
+    pub promise: Promise,
     is_inspected: bool,
     outcome: Result<ValidatedRecords, ValidationError>,
 }
@@ -115,18 +115,17 @@ impl UnifiedLog {
             outcome: validator::validate(&records, 0, config, now_ms, origin, allowance, inspector),
             records,
             origin,
-            must_be_durable: false,
+            promise: Promise::Nothing,
         }
     }
 
-    /// Gives the batch its offsets and the leader epoch and appends it, or returns why it was refused. The
-    /// caller must go on with `flush_if_due`.
+    /// Gives the batch its offsets and the leader epoch and appends it, or returns why it was refused.
     pub fn append_validated(
         &self,
         ValidatedAppend {
             records,
             origin,
-            must_be_durable,
+            promise,
             is_inspected,
             mut outcome,
         }: ValidatedAppend,
@@ -170,7 +169,11 @@ impl UnifiedLog {
         let [(_, bytes)] = &batches;
         let parts = [&prefix[..], &bytes[PREFIX_BYTES..header.size_in_bytes()]];
         // The retry of a batch may ask for other acks than its first copy did.
-        let rules = (origin, check, must_be_durable || header.has_producer_id());
+        let promise = match promise {
+            Promise::FlushMessages if header.has_producer_id() => Promise::Durable,
+            promise => promise,
+        };
+        let rules = (origin, check, promise);
         self.append(&mut writer, &batches, &parts, rules, now_ms, &mut info)?;
         Ok(info)
     }
@@ -276,8 +279,7 @@ impl UnifiedLog {
         let parts = [&records[..info.valid_bytes]];
         let now_ms = self.files.context.clock.now_ms();
         let check = TransactionCheck::default();
-        let must_be_durable = false;
-        let rules = (origin, &check, must_be_durable);
+        let rules = (origin, &check, Promise::Nothing);
         self.append(&mut writer, &batches, &parts, rules, now_ms, &mut info)?;
         drop(writer);
         self.flush_if_due()?;
@@ -364,7 +366,7 @@ impl UnifiedLog {
         writer: &mut WriterState,
         batches: &[AppendedBatch],
         parts: &[&[u8]],
-        (origin, check, must_be_durable): (AppendOrigin, &TransactionCheck, bool),
+        (origin, check, promise): (AppendOrigin, &TransactionCheck, Promise),
         now_ms: i64,
         info: &mut LogAppendInfo,
     ) -> Result<(), LogError> {
@@ -410,20 +412,12 @@ impl UnifiedLog {
             }
         }
         info.log_end_offset = info.last_offset + 1;
-        let must_be_durable = must_be_durable && self.files.context.has_durable_acks();
-        if must_be_durable {
-            self.require_durable_append(info.log_end_offset);
-        }
-        self.publish_log_end(info.log_end_offset, &segment);
-        // With `flush.messages=1`, the caller's flush raises the durable end.
-        if must_be_durable && self.setting(|config| config.flush_messages > 1) {
-            self.enter_lane();
-        }
+        self.publish_append(info.log_end_offset, &segment, parts, promise);
         self.apply_producers(writer, &changes, info.log_end_offset, &segment)
     }
 
     /// Returns the segment that takes the append. Now and then it first checks that the active segment's file
-    /// is still there.
+    /// and the journal mark are still there.
     fn roll_if_full(
         &self,
         writer: &mut WriterState,
@@ -435,6 +429,7 @@ impl UnifiedLog {
             segment
                 .check_still_in_place()
                 .map_err(self.files.failed("appending to", &segment))?;
+            self.check_mark();
             writer.file_checked_ms = now_ms;
         }
         let should_roll =
@@ -514,13 +509,13 @@ impl UnifiedLog {
         Ok(())
     }
 
-    /// True if `flush.messages` records are unflushed.
-    pub fn has_enough_to_flush(&self) -> bool {
-        self.log_end_offset() - self.recovery_point() >= self.setting(|config| config.flush_messages)
+    /// True if `flush.messages` records before `end_offset` are unflushed.
+    pub(super) fn has_enough_to_flush(&self, end_offset: i64) -> bool {
+        end_offset - self.recovery_point() >= self.setting(|config| config.flush_messages)
     }
 
-    pub fn flush_if_due(&self) -> Result<(), LogError> {
-        match self.has_enough_to_flush() {
+    fn flush_if_due(&self) -> Result<(), LogError> {
+        match self.has_enough_to_flush(self.log_end_offset()) {
             true => threads::allowing_syncs(true, || self.flush()),
             false => Ok(()),
         }

@@ -31,7 +31,7 @@ impl UnifiedLog {
         if self.recovery_point() >= wanted {
             return self.log_dir().check_online();
         }
-        self.flush_up_to(self.log_end_offset())
+        self.flush_up_to(i64::MAX)
     }
 
     /// Makes the segments before the active one durable.
@@ -77,7 +77,7 @@ impl UnifiedLog {
         }
         let mut writer = self.lock_open()?;
         let (truncations, segments) = (self.truncations(), self.segments());
-        let log_end = self.log_end.load();
+        let (generation, log_end) = (self.durable_generation(), self.log_end.load());
         let mut offset = offset.min(log_end.message_offset);
         // A full disk may refuse a file that a recovery can rebuild. `unless_disk_full` then returns false:
         // the flush goes on, but the recovery point stays where it is.
@@ -92,8 +92,8 @@ impl UnifiedLog {
         }
         self.sync_names()?;
         match offset == log_end.message_offset {
-            true => self.on_synced(log_end, truncations),
-            false => self.on_synced(LogOffsetMetadata::offset_only(offset), truncations),
+            true => self.on_synced(generation, log_end),
+            false => self.on_synced(generation, LogOffsetMetadata::offset_only(offset)),
         }
 
         let _writer = self.writer.lock();

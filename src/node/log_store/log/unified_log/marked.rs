@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::WriterState;
+use super::durable::Promise;
 use super::roll::RollSnapshot;
 use crate::{AppendOrigin, CopiedBatches, LogAppendInfo, LogError, TransactionCheck, UnifiedLog};
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend, MARK, NO_TICKET, OpenTransaction, TAKE_TICKET};
@@ -64,7 +65,6 @@ impl UnifiedLog {
     }
 
     /// `ticket` is the one in force. After a `CopyAppendError::Log`, the first batches may have been written.
-    /// The caller must go on with `flush_if_due`.
     pub fn append_copy(
         &self,
         append: &CopyAppend,
@@ -142,11 +142,10 @@ impl UnifiedLog {
         if info.first_offset > self.log_end_offset() {
             self.roll_at(writer, info.first_offset, RollSnapshot::Required)?;
         }
-        let must_be_durable = true;
         let checks = (
             AppendOrigin::Replication,
             &TransactionCheck::default(),
-            must_be_durable,
+            Promise::Durable,
         );
         let appended = self.append(writer, run, &parts, checks, self.files.now_ms(), &mut info);
         // A failed write must not leave the log end below the active segment.

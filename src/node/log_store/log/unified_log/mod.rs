@@ -339,7 +339,10 @@ impl UnifiedLog {
     /// as a sign of progress: a caller that keeps seeing the same ones has found a stalled disk. This never
     /// waits itself.
     pub fn write_in_progress(&self) -> Option<[i64; 3]> {
-        if let Some(progress) = self.progress_of_lanes().filter(|_| !self.writer.is_locked()) {
+        if let Some(progress) = self
+            .progress_to_required_end()
+            .filter(|_| !self.writer.is_locked())
+        {
             return Some([progress; 3]);
         }
         let is_syncing_append = self.flushing.is_locked() && self.syncs_appends();

@@ -149,7 +149,5 @@ impl UnifiedLog {
         // This comes last, so that producers can write as soon as copies are refused.
         self.settings.is_marked.store(is_marked, Ordering::Release);
         self.announce_flush_ms();
-        // An append may have counted on `flush.messages`.
-        self.enter_lane();
     }
 }

@@ -14,9 +14,9 @@ use crate::dirs::partition_files::PartitionFiles;
 use crate::error::unless_disk_full;
 use crate::{LogError, UnifiedLog};
 use kavka_concepts::TopicPartition;
+use kavka_io::private_files::TIER_MARK;
 use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 
-pub const TIER_MARK: &str = ".kavka_tiered";
 const NOT_TIERED: u64 = 0;
 /// No catalog is ever read up to this moment, so nothing is decided about a log that has it.
 const MOMENT_PENDING: u64 = u64::MAX;

@@ -1,4 +1,5 @@
 //! Takes the leaderships from the brokers in maintenance, and gives them back at its end. Pure.
+//! The broker that `slow_disks` has named counts as one of them.
 //!
 //! Each clean election avoids these brokers by itself (`partition_change.rs`). An unclean one does not,
 //! because there the best log counts. The periodic rounds of this file move the leaderships that no other
@@ -8,16 +9,17 @@
 //! leader. So it gets its leaderships back even if it catches up long after the end, or under another
 //! controller.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 
+use super::slow_disks::SlowDisks;
 use crate::partitions::partition_change::Election;
 use crate::state::ControllerState;
 use kavka_concepts::ConfigResource;
 use kavka_concepts::maintenance::{MAINTENANCE_BROKERS, brokers_in};
 use kavka_io::clock::MonotonicMs;
-use kavka_metadata::notes;
+use kavka_metadata::{Avoidance, notes};
 use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::MetadataRecord;
 use kavka_protocol::{ApiError, ErrorCode};
@@ -34,7 +36,8 @@ type Handover = (Uuid, i32, i32, i64);
 /// time costs an outage. So it is elected again no more often than the automatic rebalancing would do that.
 #[derive(Default)]
 pub(crate) struct MaintenanceRounds {
-    in_maintenance: BTreeSet<i32>,
+    pub slow_disks: SlowDisks,
+    avoided: BTreeMap<i32, Avoidance>,
     recent: BTreeSet<Handover>,
     forgotten_ms: Option<MonotonicMs>,
 }
@@ -47,16 +50,15 @@ impl MaintenanceRounds {
         now_ms: MonotonicMs,
         limit: usize,
     ) -> Vec<VersionedRecord> {
-        let in_maintenance = state.image().configs.in_maintenance();
+        if let Some(note) = self.slow_disks.next(state, now_ms) {
+            return vec![note];
+        }
+        let avoided = state.image().configs.avoided_leaders();
         let interval_seconds = state.static_config().leader_imbalance_check_interval_seconds;
         let pause_ms = interval_seconds.min(REPEAT_PAUSE_SECONDS_MAX) * 1000;
-        if in_maintenance != self.in_maintenance || self.forgotten_ms.is_none_or(|it| now_ms - it >= pause_ms)
-        {
-            *self = Self {
-                in_maintenance,
-                recent: BTreeSet::new(),
-                forgotten_ms: Some(now_ms),
-            };
+        if avoided != self.avoided || self.forgotten_ms.is_none_or(|it| now_ms - it >= pause_ms) {
+            (self.avoided, self.forgotten_ms) = (avoided, Some(now_ms));
+            self.recent.clear();
         }
         // A broker may be dead although it is not fenced yet, and then the present leader serves better.
         let is_wise = |record: &VersionedRecord| {
@@ -157,8 +159,10 @@ impl ControllerState {
             let mut lacking = self.partitions_where(|it| it.replicas.first() == Some(id) && it.leader != *id);
             lacking.next().is_some()
         };
-        for id in in_maintenance.union(&self.awaiting_leaderships()) {
-            let awaits = in_maintenance.contains(id) || stays(id) && lacks_leaderships(id);
+        let mut avoided = in_maintenance;
+        avoided.extend(image.configs.slow_broker().filter(stays));
+        for id in avoided.union(&self.awaiting_leaderships()) {
+            let awaits = avoided.contains(id) || stays(id) && lacks_leaderships(id);
             records.extend(self.change_of_note(*id, awaits));
         }
         records
@@ -166,17 +170,17 @@ impl ControllerState {
 
     fn maintenance_elections(&self) -> impl Iterator<Item = VersionedRecord> {
         let (image, mut returning) = (self.image(), self.awaiting_leaderships());
-        let leaving = image.configs.in_maintenance();
-        returning.retain(|id| !leaving.contains(id));
+        let leaving = image.configs.avoided_leaders();
+        returning.retain(|id| !leaving.contains_key(id));
         // Nearly all rounds have nothing to do, and must not scan the partitions.
-        let has_work = !returning.is_empty() || leaving.iter().any(|id| image.topics.has_leaderships(*id));
+        let has_work = !returning.is_empty() || leaving.keys().any(|id| image.topics.has_leaderships(*id));
         let partitions = has_work.then(|| image.topics.partitions()).into_iter().flatten();
         partitions.filter_map(move |found @ (_, _, partition)| {
             let preferred = partition.replicas.first()?;
             let returns = returning.contains(preferred) && partition.isr.contains(preferred);
             if returns && partition.leader != *preferred {
                 self.elect(found, Election::Preferred)
-            } else if leaving.contains(&partition.leader) && partition.isr.len() > 1 {
+            } else if leaving.contains_key(&partition.leader) && partition.isr.len() > 1 {
                 self.elect(found, Election::Handover)
             } else {
                 None

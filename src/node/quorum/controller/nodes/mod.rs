@@ -6,6 +6,7 @@
 //! liveness, early_fencing   the evidence that a broker is dead, and when that ends its session
 //! directories               which log directory holds each replica
 //! maintenance               takes the leaderships from a broker for a time
+//! slow_disks                chooses a broker for that, because its syncs are slow
 //! registration              the task by which a standby registers with the active controller
 //! ```
 //!
@@ -23,3 +24,4 @@ pub mod heartbeats;
 pub(super) mod liveness;
 pub(super) mod maintenance;
 pub(super) mod registration;
+mod slow_disks;

@@ -99,6 +99,14 @@ impl ControllerState {
                         format!("The preferred leader, broker {id}, is in maintenance."),
                     )
                 }
+                Some(id)
+                    if election == Election::Preferred && self.image().configs.slow_broker() == Some(*id) =>
+                {
+                    ApiError::new(
+                        unavailable,
+                        format!("The preferred leader, broker {id}, has a slow disk."),
+                    )
+                }
                 _ => with_default_message(unavailable),
             })
     }

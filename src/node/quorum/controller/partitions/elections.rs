@@ -130,7 +130,7 @@ impl ControllerState {
             is_acceptable_leader: &is_acceptable_leader,
             default_directory: &|id| self.default_directory(id),
             confirms_removals: &|id| notes::has_summary(self.image(), id),
-            in_maintenance: self.image().configs.in_maintenance(),
+            avoided_leaders: self.image().configs.avoided_leaders(),
             metadata_version: self.metadata_version(),
             min_isr: self.effective_min_isr(topic),
             elr_enabled: self.image().features.is_elr_enabled(),

@@ -13,12 +13,13 @@
 //!
 //! Despite its name, `last_known_elr` holds one broker: the last leader of a partition that has no leader.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 
 use super::log_reports::LogVerdict;
 use kavka_concepts::metadata_version::MetadataVersion;
+use kavka_metadata::Avoidance;
 use kavka_metadata::partition::{
     LeaderRecoveryState, NO_LEADER, NO_LEADER_CHANGE, NO_RECOVERY_STATE_CHANGE, PartitionRegistration,
     is_reassignment_due,
@@ -68,7 +69,7 @@ pub(crate) struct PartitionChangeContext<'a> {
     /// False for Apache Kafka, whose reassignments end without the leader's word.
     pub confirms_removals: &'a dyn Fn(i32) -> bool,
     /// These brokers are elected cleanly only if no other can be.
-    pub in_maintenance: BTreeSet<i32>,
+    pub avoided_leaders: BTreeMap<i32, Avoidance>,
     pub metadata_version: MetadataVersion,
     pub min_isr: usize,
     pub elr_enabled: bool,
@@ -318,24 +319,24 @@ impl<'a> PartitionChangeBuilder<'a> {
 
     /// Tries the preferred replica if it is asked for, then the present leader, then the other replicas.
     fn clean_leader(&self) -> Option<i32> {
-        let in_maintenance = &self.context.in_maintenance;
+        let avoided_leaders = &self.context.avoided_leaders;
         if self.election == Election::Preferred
             && let Some(&preferred) = self.target_replicas.first()
             && self.is_valid_new_leader(preferred)
-            && !in_maintenance.contains(&preferred)
+            && !avoided_leaders.contains_key(&preferred)
         {
             return Some(preferred);
         }
         let candidates = [self.partition.leader]
             .into_iter()
             .chain(self.target_replicas.iter().copied());
-        let is_avoided = |id: &i32| {
-            in_maintenance.contains(id)
-                && (*id != self.partition.leader || self.election == Election::Handover)
+        let avoidance = |id: &i32| {
+            let counts = *id != self.partition.leader || self.election == Election::Handover;
+            avoided_leaders.get(id).filter(|_| counts)
         };
         candidates
             .filter(|id| self.is_valid_new_leader(*id))
-            .min_by_key(|id| (!self.successors.contains(id), is_avoided(id)))
+            .min_by_key(|id| (!self.successors.contains(id), avoidance(id)))
     }
 
     /// A leader that is not known to have all committed records. The winner of a comparison and the last

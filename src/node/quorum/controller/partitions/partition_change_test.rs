@@ -56,7 +56,7 @@ impl Case {
                 is_acceptable_leader: &is_acceptable_leader,
                 default_directory: &|_| Uuid::from_u128(1),
                 confirms_removals: &confirms_removals,
-                in_maintenance: [].into(),
+                avoided_leaders: [].into(),
                 metadata_version: MetadataVersion(self.version),
                 min_isr: self.min_isr,
                 elr_enabled: self.elr,

@@ -23,6 +23,7 @@ use crate::state::{ControllerResult, ControllerState, Inputs};
 use kavka_concepts::trouble_list::TroubleList;
 use kavka_config::KafkaConfig;
 use kavka_io::clock::{Clock, MonotonicMs};
+use kavka_io::recent_syncs::RecentSyncs;
 use kavka_metadata::MetadataImage;
 use kavka_metadata::lifecycle::log_report::LogReport;
 use kavka_protocol::messages::{
@@ -32,7 +33,7 @@ use kavka_protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
-use kavka_protocol::private_tags::LOG_REPORTS_TAG;
+use kavka_protocol::private_tags::{LOG_REPORTS_TAG, RECENT_SYNCS_TAG};
 use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::{ApiError, ErrorCode};
 use kavka_raft::{CommittedBatch, LeaderAndEpoch, RaftClient, RaftError, RaftListener, SnapshotContents};
@@ -431,9 +432,16 @@ impl ControllerService {
         }
         // A kavka broker adds reports on its logs of partitions without a leader, for their elections.
         let reports = request.unknown_tagged_fields.get(&LOG_REPORTS_TAG).cloned();
+        let syncs = request
+            .unknown_tagged_fields
+            .get(&RECENT_SYNCS_TAG)
+            .and_then(|field| field.first().copied());
         let response = self
             .submit(context, move |state, _| state.broker_heartbeat(&request))
             .await?;
+        if let Some(syncs) = syncs.map(RecentSyncs) {
+            (self.tell(move |worker| worker.note_recent_syncs(broker_id, syncs))).await;
+        }
         // Only the reports of an unfenced broker count. So they follow the heartbeat, which may unfence it.
         match reports.map(LogReport::decode_all) {
             Some(Ok(reports)) => {

@@ -23,6 +23,7 @@ use crate::state::{
     ControllerEffect, ControllerResult, ControllerState, ControllerStateConfig, Inputs, MAX_RECORDS_PER_BATCH,
 };
 use kavka_io::clock::{Clock, MonotonicMs};
+use kavka_io::recent_syncs::RecentSyncs;
 use kavka_metadata::lifecycle::log_report::LogReport;
 use kavka_metadata::{MetadataDelta, MetadataProvenance};
 use kavka_protocol::records::VersionedRecord;
@@ -195,6 +196,11 @@ impl ControllerWorker {
     /// the heartbeat as a request.
     pub fn note_heartbeat(&mut self, (broker_id, broker_epoch): BrokerIdAndEpoch, at_ms: MonotonicMs) {
         self.state.note_heartbeat(at_ms, broker_id, broker_epoch);
+    }
+
+    pub(crate) fn note_recent_syncs(&mut self, broker_id: i32, syncs: RecentSyncs) {
+        let now_ms = self.clock.monotonic_ms();
+        self.maintenance.slow_disks.on_heartbeat(broker_id, syncs, now_ms);
     }
 
     /// Counts a fetch of the metadata log as a sign of life.
@@ -616,8 +622,16 @@ impl ControllerWorker {
         // number happens to be the same, the early next run does no harm.
         let is_full_round = records.len() == ELECTIONS_PER_ROUND_MAX;
         let handovers = matches!(task, PeriodicTask::Maintenance).then(|| records.clone());
+        let was_slow = self.state.image().configs.slow_broker();
         if self.write(ControllerResult::of(records, ())).is_err() {
             return interval_ms;
+        }
+        match (was_slow, self.state.image().configs.slow_broker()) {
+            (None, Some(id)) => {
+                info!("controller: broker {id} gives up its leaderships, because its disk is slow")
+            }
+            (Some(id), None) => info!("controller: broker {id}, whose disk was slow, may lead again"),
+            _ => {}
         }
         self.maintenance
             .remember(&self.state, &handovers.unwrap_or_default());

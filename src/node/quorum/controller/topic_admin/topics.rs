@@ -369,8 +369,8 @@ impl ControllerState {
         replication_factor: i16,
         random: &mut dyn ControllerRandom,
     ) -> Result<Vec<Vec<i32>>, String> {
-        let in_maintenance = self.image().configs.in_maintenance();
-        let is_in_service = |broker: &UsableBroker| !in_maintenance.contains(&broker.id);
+        let avoided = self.image().configs.avoided_leaders();
+        let is_in_service = |broker: &UsableBroker| !avoided.contains_key(&broker.id);
         if replication_factor == 1 && brokers.iter().any(|it| !it.fenced && is_in_service(it)) {
             brokers.retain(is_in_service);
         }
@@ -386,8 +386,8 @@ impl ControllerState {
             .copied()
             .filter(|id| cluster.is_active(*id))
             .collect();
-        let in_maintenance = self.image().configs.in_maintenance();
-        let leader = *isr.iter().min_by_key(|id| in_maintenance.contains(*id))?;
+        let avoided = self.image().configs.avoided_leaders();
+        let leader = *isr.iter().min_by_key(|id| avoided.get(*id))?;
         Some(PartitionRegistration {
             directories: replicas.iter().map(|id| self.default_directory(*id)).collect(),
             replicas,

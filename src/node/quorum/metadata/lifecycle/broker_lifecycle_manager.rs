@@ -16,10 +16,11 @@ use super::log_report_board::LogReportBoard;
 use crate::{MetadataDelta, MetadataImage, MetadataPublisher};
 use kavka_client::warn_if_denied;
 use kavka_io::clock::{Clock, MonotonicMs};
+use kavka_io::recent_syncs::RecentSyncs;
 use kavka_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
-use kavka_protocol::private_tags::LOG_REPORTS_TAG;
+use kavka_protocol::private_tags::{LOG_REPORTS_TAG, RECENT_SYNCS_TAG};
 use kavka_protocol::{ApiError, ApiKey, ErrorCode};
 use kavka_telemetry::complaints::Cause;
 use kavka_telemetry::{debug, warn};
@@ -47,9 +48,12 @@ pub trait LifecycleChannel: Send + Sync + 'static {
     }
 }
 
+type SyncsSource = Box<dyn Fn() -> RecentSyncs + Send>;
+
 enum Order {
     RegisterAsUnclean,
     ReportLogs(Arc<LogReportBoard>),
+    ReportSyncs(SyncsSource),
     ReadyToUnfence,
     Image(Arc<MetadataImage>),
     OfflineLogDir(Uuid),
@@ -103,6 +107,7 @@ impl BrokerLifecycleManager {
             clock,
             status: status_sender,
             log_reports: Arc::default(),
+            recent_syncs: Box::new(RecentSyncs::default),
             has_given_up,
             unheard: Cause::new(),
         };
@@ -167,6 +172,12 @@ impl BrokerLifecycleManager {
         let _ = self.orders.send(Order::ReportLogs(board)).await;
     }
 
+    /// From now on, heartbeats tell the controller whether this broker's disk is slow. `source` must not
+    /// block.
+    pub async fn report_syncs(&self, source: impl Fn() -> RecentSyncs + Send + 'static) {
+        let _ = self.orders.send(Order::ReportSyncs(Box::new(source))).await;
+    }
+
     pub async fn set_ready_to_unfence(&self) {
         let _ = self.orders.send(Order::ReadyToUnfence).await;
     }
@@ -229,6 +240,7 @@ struct Task {
     clock: Arc<dyn Clock>,
     status: watch::Sender<BrokerLifecycleStatus>,
     log_reports: Arc<LogReportBoard>,
+    recent_syncs: SyncsSource,
     cordoned_log_dirs: Arc<Mutex<Vec<Uuid>>>,
     is_shutdown_granted: Arc<AtomicBool>,
     has_given_up: bool,
@@ -256,6 +268,10 @@ impl Task {
                     continue;
                 }
                 Action::Heartbeat(mut request) => {
+                    let RecentSyncs(syncs) = (self.recent_syncs)();
+                    request
+                        .unknown_tagged_fields
+                        .insert(RECENT_SYNCS_TAG, vec![syncs].into());
                     self.attach_log_reports(&mut request, now_ms);
                     in_flight = Some(Box::pin(heartbeat(&*channel, *request)));
                     continue;
@@ -370,6 +386,7 @@ impl Task {
         match order {
             Order::RegisterAsUnclean => self.lifecycle.register_as_unclean(),
             Order::ReportLogs(board) => self.log_reports = board,
+            Order::ReportSyncs(source) => self.recent_syncs = source,
             Order::ReadyToUnfence => self.lifecycle.set_ready_to_unfence(now_ms),
             Order::Image(image) => self.lifecycle.on_image(now_ms, &image),
             Order::OfflineLogDir(directory) => self.lifecycle.add_offline_log_dir(now_ms, directory),

@@ -12,6 +12,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,8 +27,8 @@ use crate::machine::node::LogView;
 use crate::machine::rpc::{SnapshotFetch, SnapshotSlice};
 use crate::machine::voters::QuorumHistory;
 use crate::{
-    BOOTSTRAP_SNAPSHOT_ID, CLUSTER_METADATA_TOPIC_ID, CommittedBatch, OffsetAndEpoch, RaftError,
-    SnapshotContents,
+    BOOTSTRAP_SNAPSHOT_ID, CLUSTER_METADATA_TOPIC_ID, CommittedBatch, MetadataRecord, OffsetAndEpoch,
+    RaftError, SnapshotContents,
 };
 use kavka_io::disk::{Disk, OpenMode, is_no_space};
 use kavka_log::metadata_move::{save_as_stray, stray_path};
@@ -38,6 +39,7 @@ use kavka_telemetry::{error, warn};
 
 /// Kafka's `file.delete.delay.ms`.
 const FILE_DELETE_DELAY_MS: i64 = 60_000;
+const SHORTENED_REMOVALS_MAX: usize = 100_000;
 const START_AGAIN: &str = "Start the node again, so that it checks its metadata and repairs it";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,6 +65,17 @@ pub(crate) struct MetadataLog {
     forgotten: Mutex<Vec<(PathBuf, MonotonicMs)>>,
     /// True if a write since the last append has found no room, not even in its part of the reserve.
     lacks_room: AtomicBool,
+    /// The records of removals that the log has given up, with the offsets of their batches. It is `None`
+    /// unless a broker has yet to load its logs. The lock is held while the history is read or shortened.
+    pub shortened_removals: Mutex<Option<Vec<(i64, MetadataRecord)>>>,
+    pub end_offset_at_start: i64,
+}
+
+fn may_remove_replicas(record: &MetadataRecord) -> bool {
+    match record {
+        MetadataRecord::PartitionChange(change) => change.replicas.is_some(),
+        record => matches!(record, MetadataRecord::RemoveTopic(_)),
+    }
 }
 
 fn log_error(error: LogError) -> RaftError {
@@ -86,6 +99,8 @@ impl MetadataLog {
             .and_then(|()| disk.sync_dir(&log.parent_dir()))
             .map_err(|error| RaftError::io("syncing", &dir, error))?;
         let metadata_log = Self {
+            shortened_removals: Mutex::default(),
+            end_offset_at_start: log.log_end_offset(),
             log,
             disk,
             dir,
@@ -489,9 +504,62 @@ impl MetadataLog {
         if !is_within_log || !self.contains_snapshot(id) || !self.check_snapshot(id)? {
             return Ok(());
         }
+        let Some(_saved) = self.save_removals_below(id.offset) else {
+            return Ok(());
+        };
         self.forget_snapshots_before(id, MonotonicMs::START)?;
         self.remove_forgotten(MonotonicMs::MAX)?;
         self.log.free_metadata_below(id.offset, now_ms).map_err(log_error)
+    }
+
+    /// The history below `end` may go while the result is held. Returns `None` while a broker reads it.
+    fn save_removals_below(&self, end: i64) -> Option<impl Drop> {
+        let mut saved = self.shortened_removals.try_lock()?;
+        if let Some(removals) = &mut *saved {
+            let start = self.log.log_start_offset();
+            // An earlier attempt may have failed after this step.
+            removals.retain(|(offset, _)| *offset < start);
+            // Damage in this history must not keep the disk full.
+            let _ = self.visit(start..end, &mut |offset, record| {
+                if may_remove_replicas(record) && removals.len() < SHORTENED_REMOVALS_MAX {
+                    removals.push((offset, record.clone()));
+                }
+            });
+        }
+        Some(saved)
+    }
+
+    pub fn visit_removals(
+        &self,
+        end: i64,
+        visit: &mut dyn FnMut(i64, &MetadataRecord),
+    ) -> Result<(), RaftError> {
+        let shortened = self.shortened_removals.lock();
+        (shortened.iter().flatten().filter(|(offset, _)| *offset < end))
+            .for_each(|(offset, record)| visit(*offset, record));
+        self.visit(self.log.log_start_offset()..end, &mut |offset, record| {
+            if may_remove_replicas(record) {
+                visit(offset, record);
+            }
+        })
+    }
+
+    /// Each record comes with the last offset of its batch.
+    pub fn visit(
+        &self,
+        mut offsets: Range<i64>,
+        visit: &mut dyn FnMut(i64, &MetadataRecord),
+    ) -> Result<(), RaftError> {
+        while !offsets.is_empty() {
+            for batch in self.read_batches(offsets.start, offsets.end)? {
+                batch
+                    .records
+                    .iter()
+                    .for_each(|record| visit(batch.last_offset, record));
+                offsets.start = batch.last_offset + 1;
+            }
+        }
+        Ok(())
     }
 
     pub fn flush(&self) -> Result<(), RaftError> {
@@ -545,6 +613,9 @@ impl MetadataLog {
             }
             // From here on, this snapshot may be all that holds the older metadata.
             if self.check_snapshot(new_start)? {
+                let Some(_saved) = self.save_removals_below(new_start.offset) else {
+                    break;
+                };
                 self.delete_before_snapshot(new_start, now_ms, monotonic_ms)?;
                 cleaned = true;
             }

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use crate::RaftError;
 use crate::error::is_damage;
 use kavka_io::disk::{Disk, DiskFile, OpenMode, is_no_space};
+use kavka_io::private_files::{COMMITTED_OFFSET, SYNCED_OFFSET};
 
 #[derive(Debug)]
 pub(crate) struct OffsetFile {
@@ -37,11 +38,11 @@ pub(crate) struct OffsetFile {
 
 impl OffsetFile {
     pub(crate) fn committed(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Self, RaftError> {
-        Self::open(disk, dir, "kavka-committed-offset", "")
+        Self::open(disk, dir, COMMITTED_OFFSET, "")
     }
 
     pub(crate) fn synced(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Self, RaftError> {
-        Self::open(disk, dir, "kavka-synced-offset", "0\n")
+        Self::open(disk, dir, SYNCED_OFFSET, "0\n")
     }
 
     fn open(

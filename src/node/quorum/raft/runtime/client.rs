@@ -120,27 +120,27 @@ impl RaftClient {
                 visit(&record);
             }
         }
-        self.visit_log(offset, end, visit)
+        log.visit(offset..end, &mut |_, record| visit(record))
     }
 
-    /// Visits the records below `end` that the log still has, also those that a snapshot covers.
-    pub fn visit_log_below(&self, end: i64, visit: &mut dyn FnMut(&MetadataRecord)) -> Result<(), RaftError> {
-        self.visit_log(self.shared.log.log_start_offset(), end, visit)
+    /// While this is on, `visit_removals` also knows the records that retention or a full disk takes from the
+    /// log.
+    pub fn keep_removals(&self, is_on: bool) {
+        *self.shared.log.shortened_removals.lock() = is_on.then(Vec::new);
     }
 
-    fn visit_log(
+    /// Visits the known records below `end` that delete a topic or change replicas, also those that a
+    /// snapshot covers. Each comes with true if this node has got it since its start, and not because its log
+    /// was new.
+    pub fn visit_removals(
         &self,
-        mut offset: i64,
         end: i64,
-        visit: &mut dyn FnMut(&MetadataRecord),
+        visit: &mut dyn FnMut(&MetadataRecord, bool),
     ) -> Result<(), RaftError> {
-        while offset < end {
-            for batch in self.shared.log.read_batches(offset, end)? {
-                batch.records.iter().for_each(&mut *visit);
-                offset = batch.last_offset + 1;
-            }
-        }
-        Ok(())
+        let log = &self.shared.log;
+        log.visit_removals(end, &mut |offset, record| {
+            visit(record, (1..=offset).contains(&log.end_offset_at_start))
+        })
     }
 
     /// Queues one atomic batch and returns the offset of its last record, without waiting for the disk. The

@@ -374,6 +374,41 @@ fn snapshot_made_is_handed_over_at_the_next_start_and_retention_drops_what_prece
 }
 
 #[test]
+fn deletion_of_a_topic_is_still_known_after_retention_or_a_full_disk_has_shortened_the_log() {
+    for is_full in [false, true] {
+        let (_, disk, log_dir) = simulated();
+        let client = open(&disk, &log_dir, config()).unwrap();
+        client.keep_removals(true);
+        let events = listen(&client);
+        until_leader(&events);
+        let removal = MetadataRecord::RemoveTopic(Default::default());
+        client.append(1, vec![(removal.clone(), 0), no_op()]).unwrap();
+        until_committed(&events, 4);
+        let (id, log) = (OffsetAndEpoch::new(5, 1), &client.shared.log);
+        assert!(
+            client
+                .create_snapshot(id, 77, &mut [feature(33)].into_iter())
+                .unwrap()
+        );
+        let everything = Retention {
+            max_bytes: 0,
+            max_ms: -1,
+        };
+        match is_full {
+            true => log.shorten_to(id, 0).unwrap(),
+            false => assert!(log.clean(0, MonotonicMs::START, everything).unwrap()),
+        }
+        assert_eq!(log.log_start_offset(), 5);
+        let mut known = Vec::new();
+        client
+            .visit_removals(5, &mut |record, _| known.push(record.clone()))
+            .unwrap();
+        assert_eq!(known, [removal]);
+        client.shutdown();
+    }
+}
+
+#[test]
 fn observer_fetches_records_waits_for_more_and_is_described() {
     let (_, disk, log_dir) = simulated();
     let client = open(&disk, &log_dir, config()).unwrap();

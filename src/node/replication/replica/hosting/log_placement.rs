@@ -3,7 +3,7 @@
 //! A log is deleted only if a record of the metadata log proves its removal. Any other log that is not
 //! assigned here becomes a stray.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 
@@ -12,6 +12,7 @@ use uuid::Uuid;
 use crate::ReplicaManager;
 use crate::hosting::hosted_partitions::HostedPartition;
 use kavka_concepts::TopicPartition;
+use kavka_io::threads;
 use kavka_log::{Folder, FolderKind, LogError, LogStanding, UnifiedLog};
 use kavka_metadata::partition::{PartitionRegistration, directory_id};
 use kavka_metadata::{MetadataDelta, MetadataImage};
@@ -21,6 +22,9 @@ use kavka_telemetry::warn;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Removal {
     Topic(Uuid),
+    /// The topic was deleted while this node was away. A stray of an earlier deletion was put back by
+    /// somebody.
+    TopicMeanwhile(Uuid),
     /// The partition was assigned to other brokers than this one.
     Replica(Uuid, i32),
 }
@@ -28,6 +32,7 @@ enum Removal {
 impl ReplicaManager {
     /// Gives access to the metadata log. Without it, no log counts as removed at the start.
     pub fn read_removals_from(&self, raft: RaftClient) {
+        raft.keep_removals(true);
         let _ = self.metadata_log.set(raft);
     }
 
@@ -35,9 +40,10 @@ impl ReplicaManager {
     /// snapshot proves no removal: metadata that was lost, or restored from an older copy, lacks topics too.
     fn removals(&self, image: &MetadataImage) -> HashSet<Removal> {
         let mut removed = HashSet::new();
-        let mut visit = |record: &MetadataRecord| match record {
+        let mut visit = |record: &MetadataRecord, is_new: bool| match record {
             MetadataRecord::RemoveTopic(record) => {
                 removed.insert(Removal::Topic(record.topic_id));
+                removed.extend(is_new.then_some(Removal::TopicMeanwhile(record.topic_id)));
             }
             MetadataRecord::PartitionChange(record) => {
                 if let Some(replicas) = &record.replicas
@@ -49,7 +55,7 @@ impl ReplicaManager {
             _ => {}
         };
         if let Some(raft) = self.metadata_log.get()
-            && let Err(error) = raft.visit_log_below(image.offset() + 1, &mut visit)
+            && let Err(error) = raft.visit_removals(image.offset() + 1, &mut visit)
         {
             warn!(%error, "the metadata log cannot be read, so logs of deleted topics may be kept");
         }
@@ -153,6 +159,23 @@ impl ReplicaManager {
         }
     }
 
+    pub(super) fn delete_strays_of_deleted_topics(&self, delta: &MetadataDelta) {
+        if delta.is_snapshot() || !self.log_manager().has_strays() {
+            return;
+        }
+        let delays = HashMap::<_, _>::from_iter(delta.topics_delta().deleted_topics().map(|topic| {
+            let config = (self.topic_log_config)(&delta.previous().configs.topic_overrides(&topic.name));
+            (topic.id, config.file_delete_delay_ms)
+        }));
+        if !delays.is_empty() {
+            let logs = Arc::clone(self.log_manager());
+            let delete = move || logs.delete_strays(|topic_id| delays.get(&topic_id).copied());
+            if let Err(error) = threads::spawn("strays", delete) {
+                warn!(%error, "the stray logs of deleted topics stay");
+            }
+        }
+    }
+
     pub(super) fn load_logs(&self, image: &Arc<MetadataImage>) -> Result<(), LogError> {
         // A partition can have a log in two directories. This tells which one the metadata names.
         let (assigned, directories) = (image.clone(), self.directories.clone());
@@ -170,7 +193,12 @@ impl ReplicaManager {
         let removed = LazyLock::new(|| self.removals(image));
         let standing_of =
             |log: &UnifiedLog| self.standing_of(image, log, |removal| removed.contains(&removal));
+        let default_delay_ms = || (self.topic_log_config)(&Default::default()).file_delete_delay_ms;
+        let is_deleted = |topic_id| removed.contains(&Removal::TopicMeanwhile(topic_id));
+        self.log_manager()
+            .delete_strays(|topic_id| is_deleted(topic_id).then(default_delay_ms));
         let before_kill = self.log_manager().load_logs(&config_of, &standing_of)?;
+        self.metadata_log.get().inspect(|raft| raft.keep_removals(false));
         self.note_missing_logs(image, before_kill.as_ref());
         Ok(())
     }
@@ -373,5 +401,19 @@ mod log_placement_test {
             matches!(&strays[..], [one, other] if one.starts_with("absent-0.") && other.starts_with("moved-0.")),
             "{folders:?}"
         );
+
+        let mut removal = RemoveTopicRecord::default();
+        removal.topic_id = moved;
+        fixture.publish(&[MetadataRecord::RemoveTopic(removal)]);
+        let exists = |name: &str| fixture.disk.exists(&Path::new("/data").join(name));
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+        while exists(&strays[1]) {
+            assert!(
+                std::time::Instant::now() < deadline,
+                "the stray outlives its topic"
+            );
+            std::thread::yield_now();
+        }
+        assert!(exists(&strays[0]));
     }
 }

@@ -55,6 +55,7 @@ impl MetadataPublisher for ReplicaManager {
         // A snapshot proves no deletion, so the one below must keep these logs as `-stray` folders.
         self.spare_logs_that_a_snapshot_lacks(delta, image);
         self.note_deleted_internal_topics(delta);
+        self.delete_strays_of_deleted_topics(delta);
         let mut changed = changed_partitions_of(delta, self.config.node_id);
         for resource in delta.changed_configs() {
             if resource.resource_type == ConfigResourceType::Topic {

@@ -14,7 +14,7 @@
 //! The high watermark waits for Kafka's maximal ISR, the union of the committed and the proposed one. So it
 //! is right whatever the controller decides. All times are from the monotonic clock.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ use crate::ReplicaError;
 use crate::sessions::idle_fetches::{IdleFetches, IdleFetchesGuard, LastRequestTime};
 use kavka_io::clock::MonotonicMs;
 use kavka_log::LogOffsetMetadata;
-use kavka_metadata::ClusterImage;
 use kavka_metadata::partition::{NO_LEADER, PartitionRegistration, directory_id, is_reassignment_due};
+use kavka_metadata::{Avoidance, ClusterImage};
 
 /// Fetch requests before version 15 do not carry the follower's broker epoch.
 pub(crate) const UNKNOWN_BROKER_EPOCH: i64 = -1;
@@ -351,11 +351,11 @@ impl PartitionState {
     }
 
     /// The follower that the controller would elect if this leader withdrew.
-    pub(crate) fn successor(&self, in_maintenance: &BTreeSet<i32>) -> Option<i32> {
+    pub(crate) fn successor(&self, avoided_leaders: &BTreeMap<i32, Avoidance>) -> Option<i32> {
         let replicas = self.registration.replicas.iter().copied();
         replicas
             .filter(|id| self.follower(*id).is_some() && self.isr.contains(id) && !self.is_withdrawn(*id))
-            .min_by_key(|id| in_maintenance.contains(id))
+            .min_by_key(|id| avoided_leaders.get(id))
     }
 
     pub(crate) fn is_withdrawn(&self, replica_id: i32) -> bool {

@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | the directory makes progress and a slot is free | inline |
 //! | all slots are taken by work that makes progress | inline, after an async wait for a slot |
-//! | the directory or the slots are stuck, or `flush.messages` asks for a sync | on the blocking pool |
+//! | the directory or the slots are stuck, or a follower has to sync | on the blocking pool |
 //! | a roll, a truncation or a cold read will wait for the disk | on the blocking pool, in a slow turn |
 //! | a batch is large or inflates much | on the blocking pool, a few at a time |
 //! | a batch needs much memory | on the blocking pool, one at a time in each directory |

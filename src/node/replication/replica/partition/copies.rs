@@ -40,13 +40,12 @@ impl Partition {
     pub(crate) fn copy_may_wait(&self, append: &CopyAppend) -> bool {
         let log = self.log.load();
         // A new log start replaces files.
-        log.syncs_appends()
-            || append.log_start > log.log_start_offset()
+        append.log_start > log.log_start_offset()
             || self.may_sync_in_write()
             || log.copy_may_wait(&PlannedAppend::of(&append.batches))
     }
 
-    /// Writes and syncs. The answer holds only once `is_replicated` says so of its epoch and its log end.
+    /// The answer holds only once `is_replicated` says so of its epoch and its log end.
     pub(crate) fn append_copy(&self, append: &CopyAppend) -> Result<CopyAnswer, CopyRefusal> {
         let batches = CopiedBatches::check(append);
         let _role = self.role.read();
@@ -61,11 +60,9 @@ impl Partition {
         let log = self.log();
         // The periodic check must find this write if it hangs.
         self.list_for_check();
-        let number = self.unsynced.add(log.log_end_offset_metadata());
         let written = self.write_copy(&log, append, batches, leader_epoch);
         // Even a failed append may have written its first batches.
-        let secured = self.update_mirror().and(log.flush_if_due());
-        self.unsynced.remove(number);
+        let secured = self.update_mirror();
         self.raise_and_announce_high_watermark();
         secured.map_err(|error| self.copy_failed(error.into()))?;
         let answer = written.map_err(|error| self.copy_refused(error))?;

@@ -8,14 +8,20 @@
 //! Producers wait for that sync, and for any other large one on their disk. So a new replica syncs as it
 //! goes, and so do the followers that outlast their leader, and a copy to another log directory.
 
+use std::time::Duration;
+
+use parking_lot::RwLockWriteGuard;
+
 use super::Partition;
 use crate::isr::replica_state::PartitionState;
 use kavka_io::switches::{Rule, is_off};
-use kavka_log::{DurableEndListener, UnifiedLog};
+use kavka_log::{DurableEndListener, LogError, UnifiedLog};
 use kavka_metadata::partition::PartitionRegistration;
 
 /// The bytes that a moving replica writes between two syncs.
 const SYNC_STEP_BYTES: i64 = 2 << 20;
+/// Without a move, each append holds the lock `mirror` for far less than this.
+const MIRROR_PATIENCE: Duration = Duration::from_millis(1);
 
 /// True if the last `appended_bytes` of this log have completed a step.
 pub(crate) fn is_sync_step_done(log: &UnifiedLog, appended_bytes: usize) -> bool {
@@ -24,6 +30,43 @@ pub(crate) fn is_sync_step_done(log: &UnifiedLog, appended_bytes: usize) -> bool
 }
 
 impl Partition {
+    /// Takes `role` exclusively. A leader first makes the flush that `flush.messages` requires, because as a
+    /// follower it would report those records as replicated.
+    pub(super) fn lock_role(&self) -> RwLockWriteGuard<'_, ()> {
+        let role = self.role.write();
+        if self.log().finish_required_flush() {
+            self.raise_and_announce_high_watermark();
+        }
+        role
+    }
+
+    /// True if a write may have to wait for a sync. That is so while `lock_role`, which syncs, holds `role`.
+    /// It is also so while the replica moves to another log directory: the future log (`mirror`) then gets
+    /// each append too, and may sync it.
+    pub(super) fn may_sync_in_write(&self) -> bool {
+        let may_have_mirror = || {
+            self.mirror
+                .try_lock_for(MIRROR_PATIENCE)
+                .is_none_or(|mirror| mirror.is_some())
+        };
+        self.role.try_read().is_none() || may_have_mirror()
+    }
+
+    /// Returns when `log` has made the flush that `flush.messages` requires for the record before `offset`.
+    pub(crate) async fn await_required_flush(&self, log: &UnifiedLog, offset: i64) -> Result<(), LogError> {
+        loop {
+            let changed = self.durable_end_changed.notified();
+            if log.is_flushed_as_required(offset)? {
+                // The answer must not overtake the high watermark, which the log's own call is about to
+                // raise.
+                let may_wait = false;
+                self.on_durable_end_raised(may_wait);
+                return Ok(());
+            }
+            changed.await;
+        }
+    }
+
     /// The sync runs in the background. A log that is fetched anew is synced only when it is complete.
     pub(super) fn sync_while_moving(&self, log: &UnifiedLog, appended_bytes: usize) {
         let is_new_or_may_lead = |it: &PartitionRegistration| {
@@ -84,6 +127,7 @@ impl DurableEndListener for Partition {
         if role.is_some() {
             self.raise_and_announce_high_watermark();
             self.confirm_removal();
+            self.durable_end_changed.notify_waiters();
         }
         role.is_some()
     }

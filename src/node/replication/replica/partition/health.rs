@@ -62,7 +62,7 @@ impl Partition {
 
     /// Which replicas keep the high watermark from reaching `offset`.
     pub(crate) fn progress_to(&self, offset: i64) -> Progress {
-        let synced_end = self.unsynced.limit(self.log.load().committable_end());
+        let synced_end = self.log.load().committable_end();
         let state = self.state();
         let followers = state.isr().iter().filter_map(|id| state.follower(*id));
         Progress {

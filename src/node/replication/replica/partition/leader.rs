@@ -3,19 +3,17 @@
 //! `role` is a lock that appends share and that a change of role takes alone. `waiters` are the requests that
 //! wait for this partition. `list_for_check` makes the periodic check of ISRs and disks look at it next time.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
-use super::{DueSync, Partition};
+use super::Partition;
 use crate::isr::replica_state::{IsrDecision, IsrProposal, PartitionState};
 use crate::waiting::purgatory::NewBytes;
 use crate::{ACKS_ALL, ReplicaError};
 use kavka_log::producer_state::BatchStart;
 use kavka_log::validator::ValidationError;
 use kavka_log::{
-    AppendOrigin, LogAppendInfo, LogError, PlannedAppend, TransactionCheck, UnifiedLog, ValidatedAppend,
-    VerificationGuard, VerificationRequest,
+    AppendOrigin, LogAppendInfo, LogError, PlannedAppend, Promise, TransactionCheck, UnifiedLog,
+    ValidatedAppend, VerificationGuard, VerificationRequest,
 };
 use kavka_record::BatchHeader;
 use kavka_record::effort::Allowance;
@@ -60,7 +58,7 @@ impl Partition {
         self.append_validated(batch, required_acks, expected_epoch, now_ms, check)
     }
 
-    /// True if the append must not run on a thread that partitions share, apart from `flush.messages`.
+    /// True if the append must not run on a thread that partitions share.
     pub(crate) fn append_may_wait(&self, plan: &PlannedAppend) -> bool {
         self.may_sync_in_write() || self.log.load().append_may_wait(plan)
     }
@@ -84,54 +82,15 @@ impl Partition {
         now_ms: i64,
         check: &TransactionCheck,
     ) -> Result<LogAppendInfo, ReplicaError> {
-        let (info, due) = self.write_validated(batch, required_acks, expected_epoch, now_ms, check)?;
-        if let Some(due) = due {
-            self.sync(due)?;
-        }
-        Ok(info)
-    }
-
-    /// Like `append_validated`, but it leaves the sync of `flush.messages` to the caller, who passes the
-    /// `DueSync` to `sync`. Followers copy and sync the batch meanwhile.
-    pub(crate) fn write_validated(
-        &self,
-        batch: ValidatedAppend,
-        required_acks: i16,
-        expected_epoch: Option<i32>,
-        now_ms: i64,
-        check: &TransactionCheck,
-    ) -> Result<(LogAppendInfo, Option<DueSync>), ReplicaError> {
         let _role = self.role.read();
         let (log, origin) = (self.log.load(), batch.origin);
-        if !log.syncs_appends() {
-            let info = self.write_as_leader(&log, batch, required_acks, expected_epoch, now_ms, check)?;
-            // If `flush.messages` was set just now, the append has counted on a flush that will not come.
-            if log.syncs_appends() {
-                log.enter_lane();
-            }
-            let raised = self.raise_high_watermark();
-            self.waiters.on_append(new_bytes(origin, &info), raised);
-            if let Some(high_watermark) = raised {
-                self.report_to_listeners(high_watermark);
-            }
-            return Ok((info, None));
+        let info = self.write_as_leader(&log, batch, required_acks, expected_epoch, now_ms, check)?;
+        let raised = self.raise_high_watermark();
+        self.waiters.on_append(new_bytes(origin, &info), raised);
+        if let Some(high_watermark) = raised {
+            self.report_to_listeners(high_watermark);
         }
-        // With `flush.messages`, the batch gets an entry in `unsynced` before it is written. The high
-        // watermark stays below the batch until that entry, which `number` names, is removed.
-        let number = self.unsynced.add(log.log_end_offset_metadata());
-        let written = self.write_as_leader(&log, batch, required_acks, expected_epoch, now_ms, check);
-        if let Ok(info) = &written {
-            self.waiters.on_append(new_bytes(origin, info), None);
-        }
-        if written.is_ok() && log.has_enough_to_flush() {
-            let log = Arc::clone(&log);
-            return Ok((written?, Some(DueSync { log, number })));
-        }
-        // The batch was refused, or no sync is due yet.
-        self.unsynced.remove(number);
-        // Even a refused batch may have held back the high watermark of others.
-        self.raise_and_announce_high_watermark();
-        Ok((written?, None))
+        Ok(info)
     }
 
     /// The caller holds `role`.
@@ -166,7 +125,10 @@ impl Partition {
                 .map_err(|error| refuse(error.into()))?;
         }
         let converted = batch.converted_records();
-        batch.must_be_durable = required_acks == ACKS_ALL;
+        batch.promise = match required_acks {
+            ACKS_ALL => Promise::Durable,
+            _ => Promise::FlushMessages,
+        };
         let appended = log.append_validated(batch, leader_epoch, now_ms, check);
         if let Err(error) = &appended {
             self.on_append_failure(error);
@@ -307,12 +269,7 @@ impl Partition {
     /// Returns the new high watermark if it moved. The caller holds `role`.
     fn raise_high_watermark(&self) -> Option<i64> {
         let log = self.log.load();
-        let end = self.unsynced.limit(log.committable_end());
-        // After a failed sync the directory is offline, but the partition stops only later. The append is no
-        // longer in `unsynced`, so only this keeps the high watermark from passing it.
-        if log.syncs_appends() && !log.log_dir().is_online() {
-            return None;
-        }
+        let end = log.committable_end();
         let decided = self.state().decide_high_watermark(
             end,
             log.min_insync_replicas(),

@@ -6,7 +6,6 @@
 //! | --- | --- |
 //! | `leader` | appends, the high watermark, changes of the ISR, DeleteRecords |
 //! | `copies` | the copy appends of `kavka mirror`, and their tickets |
-//! | `unsynced_appends` | keeps the high watermark below what `flush.messages` has yet to sync |
 //! | `durable` | has inherited records made durable, and tells the controller so before a replica goes |
 //! | `refused_batches` | answers the batches that were in flight behind a refused one |
 //! | `read` | Fetch, for consumers and followers |
@@ -53,7 +52,6 @@ mod refill;
 mod refused_batches;
 mod replacement;
 mod tiered;
-mod unsynced_appends;
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -71,8 +69,6 @@ pub use read::{PartitionRead, ReadLimits};
 pub(crate) use refill::Refill;
 pub(crate) use refused_batches::EarlyBatches;
 use refused_batches::RefusedBatches;
-pub(crate) use unsynced_appends::DueSync;
-use unsynced_appends::UnsyncedAppends;
 
 use crate::context::ReplicationContext;
 use crate::fetcher::Duty;
@@ -122,13 +118,14 @@ pub struct Partition {
     mirror: Mutex<Option<Mirror>>,
     ticket: Mutex<copies::Ticket>,
     state: Mutex<PartitionState>,
-    unsynced: UnsyncedAppends,
     handover: Mutex<Handover>,
     pub(super) refused_batches: Mutex<RefusedBatches>,
     listeners: Mutex<PartitionListeners>,
     /// Wakes the requests that wait for proof that this broker still leads: a follower has fetched again, or
     /// the ISR or the role has changed.
     confirmation_changed: Notify,
+    /// Wakes the produces that wait for the flush of `flush.messages`.
+    durable_end_changed: Notify,
     stopped: OnceLock<StopReason>,
     /// The work of stopping is done. Only a holder of `role` uses this.
     has_resigned: AtomicBool,
@@ -167,11 +164,11 @@ impl Partition {
             mirror: Mutex::default(),
             ticket: Mutex::default(),
             state: Mutex::new(PartitionState::new(context.lag_time_max_ms)),
-            unsynced: UnsyncedAppends::default(),
             handover: Mutex::default(),
             refused_batches: Mutex::default(),
             listeners: Mutex::default(),
             confirmation_changed: Notify::new(),
+            durable_end_changed: Notify::new(),
             stopped: OnceLock::new(),
             has_resigned: AtomicBool::default(),
             has_led: AtomicBool::default(),
@@ -185,6 +182,7 @@ impl Partition {
             context,
         });
         partition.log().set_durable_end_listener(partition.weak.clone());
+        partition.log().prepare_for_journal();
         partition.update_throttles(&partition.log().config());
         partition
     }
@@ -214,6 +212,7 @@ impl Partition {
     fn swap_log(&self, log: Arc<UnifiedLog>) {
         log.set_offset_listener(self.waiters.clone());
         log.set_durable_end_listener(self.weak.clone());
+        log.prepare_for_journal();
         self.log.store(log);
     }
 

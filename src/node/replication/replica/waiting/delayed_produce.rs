@@ -9,18 +9,13 @@
 //! for an append that needs the disk, as for a roll. Its other partitions then prepare theirs side by side.
 
 use std::collections::HashMap;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
 use smallvec::SmallVec;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::log_dirs::disk_gate::PooledJob;
-use crate::partition::DueSync;
 use crate::schema_check::{BatchCheck, UnfitInBatch};
 use crate::waiting::purgatory::{Watermark, wait_for_all};
 use crate::{ACKS_ALL, Partition, ReplicaError, ReplicaManager, TopicIdPartition};
@@ -187,14 +182,19 @@ impl PendingAppend {
     }
 }
 
-/// An append that has its offsets, and ends when its sync does.
-type Syncing = PooledJob<Result<(), LogError>>;
-
 /// An append that has succeeded so far.
 struct Written {
     partition: Arc<Partition>,
     leader_epoch: i32,
-    syncing: Option<Syncing>,
+}
+
+/// An append that waits until its log is flushed up to `end_offset`, because of `flush.messages`.
+struct PendingFlush {
+    /// The position of its result in the request's results.
+    index: usize,
+    partition: Arc<Partition>,
+    log: Arc<UnifiedLog>,
+    end_offset: i64,
 }
 
 /// What the appends of a request have done so far.
@@ -227,8 +227,7 @@ type Results = SmallVec<(TopicIdPartition, AppendResult), 1>;
 pub struct Appended {
     results: Results,
     pending: SmallVec<PendingAppend, 1>,
-    /// Each has the index of its result.
-    syncing: Vec<(usize, Syncing)>,
+    flushes: Vec<PendingFlush>,
     /// `None` if nothing has to be waited for.
     deadline: Option<Instant>,
 }
@@ -238,31 +237,41 @@ impl Appended {
         Self {
             results,
             pending: SmallVec::new(),
-            syncing: Vec::new(),
+            flushes: Vec::new(),
             deadline: None,
         }
     }
 
-    /// Notes what the append whose result is pushed next has to wait for: its sync, and the replicas.
+    /// Notes what the append whose result is pushed next has to wait for: its flush, and the replicas.
     fn add_waits(&mut self, written: Written, last_offset: i64, required_acks: i16) {
         let index = self.results.len();
-        if let Some(job) = written.syncing {
-            self.syncing.push((index, job));
+        // The high watermark is the offset after the last committed record.
+        let (log, end_offset) = (written.partition.log(), last_offset + 1);
+        if required_acks != 0
+            && log.syncs_appends()
+            && !matches!(log.is_flushed_as_required(end_offset), Ok(true))
+        {
+            let partition = written.partition.clone();
+            self.flushes.push(PendingFlush {
+                index,
+                partition,
+                log,
+                end_offset,
+            });
         }
         if required_acks == ACKS_ALL {
             self.pending.push(PendingAppend {
                 index,
                 partition: written.partition,
                 leader_epoch: written.leader_epoch,
-                // The high watermark is the offset after the last committed record.
-                required_offset: last_offset + 1,
+                required_offset: end_offset,
             });
         }
     }
 
     /// True if every partition has its final result.
     pub fn is_complete(&self) -> bool {
-        self.pending.is_empty() && self.syncing.is_empty()
+        self.pending.is_empty() && self.flushes.is_empty()
     }
 
     /// The results in the order of the entries. They are final only if `is_complete`.
@@ -275,8 +284,8 @@ impl Appended {
         &self.results
     }
 
-    /// Waits for the syncs, and then for the replicas or the timeout. Returns the results in the order of the
-    /// entries.
+    /// Waits for the flushes, and then for the replicas or the timeout. Returns the results in the order of
+    /// the entries.
     pub async fn completed(mut self) -> Vec<(TopicIdPartition, AppendResult)> {
         self.complete().await;
         self.into_results()
@@ -284,8 +293,13 @@ impl Appended {
 
     /// Like `completed`. The results are final afterwards.
     pub async fn complete(&mut self) {
-        for (index, job) in std::mem::take(&mut self.syncing) {
-            self.on_synced(index, job.await);
+        for flush in std::mem::take(&mut self.flushes) {
+            let flushed = flush.partition.await_required_flush(&flush.log, flush.end_offset);
+            if let Err(error) = Box::pin(flushed).await {
+                let (_, result) = &mut self.results[flush.index];
+                *result = AppendResult::failed(error.into());
+                self.pending.retain(|pending| pending.index != flush.index);
+            }
         }
         self.settle();
         // This is a loop because a new leader epoch also wakes the request, and may leave an append pending.
@@ -298,18 +312,6 @@ impl Appended {
             let (_, result) = &mut self.results[pending.index];
             result.error = Some(ReplicaError::RequestTimedOut);
         }
-    }
-
-    /// Fails the append if its sync has failed. `outcome` is `None` if the runtime has shut down.
-    fn on_synced(&mut self, index: usize, outcome: Option<Result<(), LogError>>) {
-        let error = match outcome {
-            Some(Ok(())) => return,
-            Some(Err(error)) => ReplicaError::from(error),
-            None => ReplicaError::RequestTimedOut,
-        };
-        let (_, result) = &mut self.results[index];
-        *result = AppendResult::failed(error);
-        self.pending.retain(|pending| pending.index != index);
     }
 
     /// Waits until every pending partition has had an event. Returns false if the deadline came first.
@@ -328,15 +330,8 @@ impl Appended {
         .await
     }
 
-    /// Takes the outcome of each sync that has ended, and of each pending append that is replicated or has
-    /// failed. The others keep waiting.
+    /// Takes the outcome of each pending append that is replicated or has failed. The others keep waiting.
     pub fn settle(&mut self) {
-        for (index, mut job) in std::mem::take(&mut self.syncing) {
-            match (&mut job).now_or_never() {
-                Some(outcome) => self.on_synced(index, outcome),
-                None => self.syncing.push((index, job)),
-            }
-        }
         let results = &mut self.results;
         self.pending.retain(|pending| match pending.is_replicated() {
             Ok(is_replicated) => !is_replicated,
@@ -522,8 +517,8 @@ impl ReplicaManager {
                 return (AppendResult::refused(error, None), None);
             }
         };
-        let (appended, syncing) = loop {
-            let (appended, syncing) = self
+        let appended = loop {
+            let appended = self
                 .validate_and_append(&partition, &records, required_acks, &mut admission, work)
                 .await;
             match (
@@ -533,7 +528,7 @@ impl ReplicaManager {
                 (Some(ValidationError::SchemaAwaited), Some(check)) => {
                     Box::pin(check.await_schemas(&mut work.schema_deadline)).await;
                 }
-                _ => break (appended, syncing),
+                _ => break appended,
             }
         };
         // Any other batch comes again, or was counted before.
@@ -541,7 +536,7 @@ impl ReplicaManager {
             Ok(info) => !info.duplicate,
             Err(error) => matches!(of_validation(error), Some(ValidationError::InvalidRecord { .. })),
         };
-        let (mut result, written) = finish_append(id, partition, appended, syncing);
+        let (mut result, written) = finish_append(id, partition, appended);
         result.unfit = admission
             .schemas
             .filter(|_| counts)
@@ -558,7 +553,7 @@ impl ReplicaManager {
         required_acks: i16,
         admission: &mut Admission,
         work: &mut RequestWork,
-    ) -> (Result<LogAppendInfo, ReplicaError>, Option<Syncing>) {
+    ) -> Result<LogAppendInfo, ReplicaError> {
         let (origin, check) = (admission.origin, admission.transaction);
         let log = partition.log();
         let (appending, now_ms) = (partition.clone(), self.clock.now_ms());
@@ -568,28 +563,7 @@ impl ReplicaManager {
             work.spent += allowance.spent();
             batch
         });
-        let mut syncing = None;
         let appended = match validated {
-            // The log syncs its appends, and the response will wait for that. So only the write is awaited
-            // here.
-            Some(batch) if log.syncs_appends() && required_acks != 0 => {
-                let plan = batch.plan();
-                let write = move |partition: &Partition| {
-                    partition.write_validated(batch, required_acks, None, now_ms, &check)
-                };
-                let written =
-                    Box::pin(self.write_and_start_sync(appending, log.parent_path(), plan, write)).await;
-                match written {
-                    Some(Ok((info, job))) => {
-                        syncing = job;
-                        Some(Ok(info))
-                    }
-                    Some(Err(error)) => Some(Err(error)),
-                    None => None,
-                }
-            }
-            // The log does not sync, or `acks=0` has no response that could wait for the sync. The sync is
-            // then a part of this append, so that it slows the producer down and its failure is reported.
             Some(batch) => {
                 let plan = batch.plan();
                 let append = move |partition: &Partition| {
@@ -626,7 +600,7 @@ impl ReplicaManager {
             }
         };
         // The gate returns `None` if the runtime has shut down.
-        (appended.unwrap_or(Err(ReplicaError::RequestTimedOut)), syncing)
+        appended.unwrap_or(Err(ReplicaError::RequestTimedOut))
     }
 
     /// Appends on this thread, unless that may wait for the disk. Returns `None` if the runtime shuts down.
@@ -639,9 +613,7 @@ impl ReplicaManager {
         append: impl FnOnce(&Partition) -> T + Send + 'static,
     ) -> Option<T> {
         let mut is_slow = false;
-        if !log.syncs_appends()
-            && let Some(_slot) = self.gate.inline_slot(log.parent_path()).await
-        {
+        if let Some(_slot) = self.gate.inline_slot(log.parent_path()).await {
             is_slow = partition.append_may_wait(&plan);
             if !is_slow {
                 return Some(append(&partition));
@@ -654,51 +626,6 @@ impl ReplicaManager {
         };
         Box::pin(self.gate.run_on_pool(log.parent_path(), is_slow, job)).await
     }
-
-    /// Returns when the batch has its offsets, or `None` if the runtime shuts down first.
-    ///
-    /// The connection's next request waits for this, so the write stays on this thread if it can. Nothing is
-    /// awaited between the write and the start of its sync, because the caller may be dropped.
-    async fn write_and_start_sync(
-        &self,
-        partition: Arc<Partition>,
-        log_dir: &Path,
-        plan: PlannedAppend,
-        write: impl FnOnce(&Partition) -> Result<(LogAppendInfo, Option<DueSync>), ReplicaError> + Send + 'static,
-    ) -> Option<Result<(LogAppendInfo, Option<Syncing>), ReplicaError>> {
-        let turn = self.gate.pool_turn(log_dir).await;
-        if let Some(slot) = self.gate.inline_slot(log_dir).await
-            && !partition.append_may_wait(&plan)
-        {
-            let written = write(&partition);
-            drop(slot);
-            let start = |due| turn.start(move || partition.sync(due));
-            return Some(written.map(|(info, due)| (info, due.map(start))));
-        }
-        // Otherwise one job on the pool writes and syncs, and reports the offsets in between.
-        let (sender, has_offsets) = oneshot::channel();
-        let job = turn.start(move || {
-            partition.prepare_append(&plan);
-            match write(&partition) {
-                Ok((info, due)) => {
-                    let _ = sender.send(Ok(info));
-                    due.map_or(Ok(()), |due| partition.sync(due))
-                }
-                Err(error) => {
-                    let _ = sender.send(Err(error));
-                    Ok(())
-                }
-            }
-        });
-        match has_offsets.await {
-            Ok(written) => Some(written.map(|info| (info, Some(job)))),
-            // The job has panicked or has never run. Awaiting it passes a panic on.
-            Err(_) => {
-                let _ = job.await;
-                None
-            }
-        }
-    }
 }
 
 /// Counts the append in the metrics, and builds its result.
@@ -706,7 +633,6 @@ fn finish_append(
     id: &TopicIdPartition,
     partition: Arc<Partition>,
     appended: Result<LogAppendInfo, ReplicaError>,
-    syncing: Option<Syncing>,
 ) -> (AppendResult, Option<Written>) {
     for traffic in partition.traffic() {
         traffic.produces.count(appended.as_ref().err());
@@ -717,7 +643,6 @@ fn finish_append(
             Some(Written {
                 partition,
                 leader_epoch: info.last_leader_epoch,
-                syncing,
             }),
         ),
         Err(error) => {

@@ -13,7 +13,6 @@ use kavka_concepts::TopicPartition;
 use kavka_io::sim_disk::SimOperation;
 use kavka_io::stalling_disk::StallingCall;
 use kavka_record::BatchOptions;
-use kavka_record::effort::Allowance;
 
 fn alone() -> Fixture {
     let fixture = Fixture::new();
@@ -607,46 +606,53 @@ async fn append_that_leaves_too_few_records_for_a_sync_is_complete_at_once() {
     assert_eq!(high_watermark(&fixture), 2);
 }
 
-/// Writes a record to a topic with `flush.messages=1`, and leaves its sync to the caller.
-fn write_without_sync(fixture: &Fixture) -> (Arc<Partition>, DueSync) {
-    fixture.publish(&[topic_config("t", "flush.messages", "1")]);
+/// Makes another broker the leader while the flush of a replicated record hangs, and then lets that go on.
+async fn resign_during_flush(fixture: &Fixture, meanwhile: impl FnOnce() + Send) -> AppendResult {
+    let appended = append_while_syncs_hang(fixture, 1).await;
+    follower_has(fixture, 1).await;
     let partition = fixture.manager.get_partition(&topic_partition("t")).unwrap();
-    let (allowance, now_ms) = (Allowance::unlimited(), fixture.manager.clock.now_ms());
-    let batch = partition
-        .log()
-        .validate(batch(b"value"), AppendOrigin::Client, now_ms, &allowance, None);
-    let written = partition.write_validated(batch, 1, None, now_ms, &Default::default());
-    (partition, written.unwrap().1.unwrap())
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !partition.is_at_work() && partition.is_leader() {
+                std::thread::yield_now();
+            }
+            let seen = (
+                partition.is_leader(),
+                partition.log().recovery_point(),
+                partition.log().high_watermark(),
+            );
+            meanwhile();
+            fixture.stalls.release();
+            assert_eq!(seen, (true, 0, 0));
+        });
+        fixture.publish(&[change(id(0), Some(2), None)]);
+    });
+    only(appended.completed().await)
 }
 
 #[tokio::test]
 async fn leader_syncs_what_it_has_written_before_it_follows() {
     let fixture = replicated("1");
-    let (partition, due) = write_without_sync(&fixture);
-    follower_has(&fixture, 1).await;
-    assert_eq!(
-        (partition.log().recovery_point(), high_watermark(&fixture)),
-        (0, 0)
-    );
-    fixture.publish(&[change(id(0), Some(2), None)]);
-    assert_eq!(
-        (partition.log().recovery_point(), high_watermark(&fixture)),
-        (1, 1)
-    );
-    partition.sync(due).unwrap();
+    assert!(resign_during_flush(&fixture, || {}).await.error.is_none());
+    let log = fixture
+        .manager
+        .get_partition(&topic_partition("t"))
+        .unwrap()
+        .log();
+    assert_eq!((log.recovery_point(), log.high_watermark()), (1, 1));
 }
 
 #[tokio::test]
 async fn sync_that_fails_at_a_change_of_the_role_fails_its_append() {
     let fixture = replicated("1");
-    let (partition, due) = write_without_sync(&fixture);
-    follower_has(&fixture, 1).await;
-    fixture
-        .disk
-        .fail_from(SimOperation::Sync, 0, std::io::ErrorKind::Other);
-    fixture.publish(&[change(id(0), Some(2), None)]);
-    assert!(partition.sync(due).is_err());
-    assert_eq!(partition.log().high_watermark(), 0);
+    let log = fixture
+        .manager
+        .get_partition(&topic_partition("t"))
+        .unwrap()
+        .log();
+    let fail = || (fixture.disk).fail_from(SimOperation::Sync, 0, std::io::ErrorKind::Other);
+    assert!(resign_during_flush(&fixture, fail).await.error.is_some());
+    assert_eq!(log.high_watermark(), 0);
 }
 
 /// The runtime has one thread, so a sync that hung on it would end the test.

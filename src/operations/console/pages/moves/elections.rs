@@ -23,8 +23,8 @@ struct DueElection {
     preferred: i32,
 }
 
-/// Also returns the number of partitions whose preferred leader is down, out of sync or in maintenance.
-fn due_elections(metadata: &Metadata, in_maintenance: &[i32]) -> (Vec<DueElection>, usize) {
+/// Also returns the number of partitions whose preferred leader is down, out of sync or avoided.
+fn due_elections(metadata: &Metadata, avoided: &[i32]) -> (Vec<DueElection>, usize) {
     let (mut due, mut unready) = (Vec::new(), 0_usize);
     for (name, topic) in metadata.known_topics() {
         for partition in &topic.partitions {
@@ -36,7 +36,7 @@ fn due_elections(metadata: &Metadata, in_maintenance: &[i32]) -> (Vec<DueElectio
             }
             let is_in_sync =
                 partition.isr.contains(&preferred) && !partition.offline_replicas.contains(&preferred);
-            if is_in_sync && !in_maintenance.contains(&preferred) {
+            if is_in_sync && !avoided.contains(&preferred) {
                 due.push(DueElection {
                     partition: TopicPartition::new(name, partition.index),
                     leader: partition.leader,
@@ -52,8 +52,13 @@ fn due_elections(metadata: &Metadata, in_maintenance: &[i32]) -> (Vec<DueElectio
 
 pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let metadata = visit.cluster.metadata(None).await?;
-    let in_maintenance = Vec::from_iter(reports(visit).await.into_iter().flat_map(|it| it.in_maintenance));
-    let (mut due, unready) = due_elections(&metadata, &in_maintenance);
+    let avoided = Vec::from_iter(
+        reports(visit)
+            .await
+            .into_iter()
+            .flat_map(|it| it.in_maintenance.into_iter().chain(it.slow_broker)),
+    );
+    let (mut due, unready) = due_elections(&metadata, &avoided);
     // No more partitions than this fit into the form.
     let postponed = due.len().saturating_sub(PARTITIONS_MAX);
     due.truncate(PARTITIONS_MAX);
@@ -92,7 +97,7 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
         @if unready > 0 {
             p.muted {
                 "The preferred leader of " (text::counted(unready, "partition")) " is down or out of sync"
-                @if !in_maintenance.is_empty() { ", or in maintenance" } "."
+                @if !avoided.is_empty() { ", in maintenance or slow" } "."
             }
         }
         @if postponed > 0 {

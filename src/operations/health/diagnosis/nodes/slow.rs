@@ -18,10 +18,13 @@ const LATE_SYNCS_PERCENT_MIN: u32 = 50;
 /// A slow broker is late this many times as often as the median of the others.
 const FACTOR_MIN: u32 = 4;
 
+const LOOK_AT_DISK: &str = "Look at the device with `iostat -x`, at its limits, and at what else uses it. If the \
+                            broker gets more records than the others, `kavka balance` may spread them.";
 const LOOK_AT_LINK: &str = "Look for lost packets, delay or a full link, as `ping` and `ss -ti` show them.";
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let mut findings = cut_links(case);
+    findings.extend(case.overview.slow_broker().map(relieved_broker));
     // For each slow follower, the leaders that wait for it, and how often.
     let mut awaited = BTreeMap::<i32, BTreeMap<i32, u32>>::new();
     for reported in case.reported() {
@@ -40,7 +43,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let mut slow = Vec::from_iter(starved.iter().map(|(id, percent)| starved_broker(*id, *percent)));
     let syncing = outliers(case, |it| it.syncs_percent, LATE_SYNCS_PERCENT_MIN);
     for (id, percent) in &syncing {
-        if !starved.contains_key(id) && !case.has_bad_disk(*id) {
+        if !starved.contains_key(id) && !case.has_bad_disk(*id) && case.overview.slow_broker() != Some(*id) {
             slow.push(slow_disk(*id, *percent));
         }
     }
@@ -134,9 +137,14 @@ fn slow_disk(id: i32, percent: u32) -> SlowBroker {
         "For {percent} % of the last half minute, records waited over {REPLICA_LATE_MS} ms for its syncs, far \
          more than on the other brokers."
     );
-    let remedy = "Look at the device with `iostat -x`, at its limits, and at what else uses it. If the broker \
-                  gets more records than the others, `kavka balance` may spread them.";
-    SlowBroker::new(id, title, evidence, remedy)
+    SlowBroker::new(id, title, evidence, LOOK_AT_DISK)
+}
+
+fn relieved_broker(id: i32) -> Finding {
+    let title = format!("Broker {id} has given up its leaderships, because its disk was slow.");
+    let effect = "Other replicas lead where one is in sync, and it stays in the ISR. It leads again after a \
+                  pause, once its syncs are fast.";
+    Finding::new(Kind::SlowBroker, Level::Advice, title, effect).step(LOOK_AT_DISK)
 }
 
 fn slow_follower(case: &Case<'_>, id: i32, leaders: &BTreeMap<i32, u32>) -> SlowBroker {

@@ -1,14 +1,13 @@
 //! The format of the journal's entries. Pure.
 //!
 //! ```text
-//!  bytes   4      4        4       8     8            8         8           length
-//!          magic  CRC-32C  length  mark  base offset  position  end offset  bytes of the segment
+//!  bytes   4      4        4       8     8            8         8              length
+//!          magic  CRC-32C  length  mark  base offset  position  proven offset  bytes of the segment
 //! ```
 //!
 //! The numbers are big-endian, and the checksum covers all that follows it. The magic ends with the version
 //! of the format. Between the entries lie zeros and the remains of older ones.
 
-use std::io;
 use std::ops::Range;
 
 use bytes::{Buf, BufMut};
@@ -16,7 +15,7 @@ use bytes::{Buf, BufMut};
 const MAGIC: [u8; 4] = *b"\xF7KJ\x01";
 const CHECKSUM: Range<usize> = 4..8;
 const HEADER_BYTES: usize = 44;
-pub(super) const ENTRY_BYTES_MAX: usize = HEADER_BYTES + super::JOURNALED_BYTES_MAX as usize;
+pub(super) const ENTRY_BYTES_MAX: usize = HEADER_BYTES + super::state::JOURNALED_BYTES_MAX as usize;
 
 /// Says where the bytes of an entry belong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,31 +24,27 @@ pub(super) struct Place {
     /// That of the segment.
     pub base_offset: i64,
     pub position: u64,
-    /// The offset behind the entry's last record.
-    pub end_offset: i64,
+    /// If this entry is whole, the log reaches this offset unless it has lost durable records.
+    pub proven_offset: i64,
 }
 
-/// Adds an entry whose `length` bytes `read` fills in. If that fails, `group` stays as it was.
-pub(super) fn append(
-    group: &mut Vec<u8>,
-    place: Place,
-    length: usize,
-    read: impl FnOnce(&mut [u8]) -> io::Result<()>,
-) -> io::Result<()> {
-    let start = group.len();
-    group.put_slice(&MAGIC);
-    group.put_u32(0);
-    group.put_u32(length as u32);
-    group.put_i64(place.mark);
-    group.put_i64(place.base_offset);
-    group.put_u64(place.position);
-    group.put_i64(place.end_offset);
-    group.put_bytes(0, length);
-    read(&mut group[start + HEADER_BYTES..]).inspect_err(|_| group.truncate(start))?;
-    let entry = &mut group[start..];
-    let checksum = crc32c::crc32c(&entry[CHECKSUM.end..]);
-    entry[CHECKSUM].copy_from_slice(&checksum.to_be_bytes());
-    Ok(())
+/// What precedes `parts` in their entry.
+pub(super) fn header(place: Place, parts: &[&[u8]]) -> [u8; HEADER_BYTES] {
+    let mut header = [0; HEADER_BYTES];
+    let mut rest = &mut header[..];
+    rest.put_slice(&MAGIC);
+    rest.put_u32(0);
+    rest.put_u32(parts.iter().map(|part| part.len() as u32).sum());
+    rest.put_i64(place.mark);
+    rest.put_i64(place.base_offset);
+    rest.put_u64(place.position);
+    rest.put_i64(place.proven_offset);
+    let of_header = crc32c::crc32c(&header[CHECKSUM.end..]);
+    let checksum = parts
+        .iter()
+        .fold(of_header, |sum, part| crc32c::crc32c_append(sum, part));
+    header[CHECKSUM].copy_from_slice(&checksum.to_be_bytes());
+    header
 }
 
 /// The whole entries in `bytes` whose mark `is_known`. Asking that first keeps records that look like headers
@@ -77,7 +72,7 @@ fn parse(bytes: &[u8], is_known: impl Fn(i64) -> bool) -> Option<(Place, &[u8])>
         mark: header.get_i64(),
         base_offset: header.get_i64(),
         position: header.get_u64(),
-        end_offset: header.get_i64(),
+        proven_offset: header.get_i64(),
     };
     let entry = bytes.get(..HEADER_BYTES.checked_add(length)?)?;
     (is_known(place.mark) && crc32c::crc32c(&entry[CHECKSUM.end..]) == checksum)
@@ -100,13 +95,10 @@ mod entries_test {
         ) {
             let (mut journal, mut written) = (Vec::new(), Vec::new());
             for (mark, content) in (0..).zip(&contents) {
-                let place = Place { mark, base_offset: 7, position: 100, end_offset: 9 };
+                let place = Place { mark, base_offset: 7, position: 100, proven_offset: 9 };
                 let start = journal.len();
-                let fill = |bytes: &mut [u8]| {
-                    bytes.copy_from_slice(content);
-                    Ok(())
-                };
-                append(&mut journal, place, content.len(), fill).unwrap();
+                journal.extend(header(place, &[&content[..1], &content[1..]]));
+                journal.extend(content);
                 written.push((start..journal.len(), (place, &content[..])));
                 journal.extend(&between);
             }

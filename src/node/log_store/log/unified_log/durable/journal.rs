@@ -1,204 +1,251 @@
-//! `.kavka_journal`, the file of a log directory in which one sync makes the new bytes of many logs durable.
+//! Gathers the entries of a log directory in groups, and makes each durable with one write and one sync.
 //!
-//! The file is a ring. It grows ahead of its entries and is then used again, so that a sync rarely has to
-//! write the file system's metadata. An entry is overwritten only after its segment was synced. That begins
-//! in the background when half of the ring is in use. A clean shutdown removes the file, and so does a start
-//! once it has replayed it.
+//! Appends add their own entries to the open group. The journal's threads take that, as `pace` allows, and
+//! write it to the `ring`. Groups end in the order in which they were written, and none counts once any sync
+//! has failed. A thread starts when it is needed and ends when it is idle.
+//!
+//! The locks are taken in this order: `ring`, `in_flight`, the durable state of a log, `open`.
 
-use std::collections::BTreeMap;
-use std::io;
+use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
-use super::Unjournaled;
+use parking_lot::{Condvar, Mutex};
+
 use super::entries::{self, Place};
+use super::lanes::IDLE_TIME_MAX;
+use super::pace::Pace;
+use super::release::Release;
+use super::ring::{self, Descriptor, Ring};
+use super::state::Entry;
 use crate::dirs::LogDir;
-use crate::manager::in_parallel;
 use crate::{LogError, UnifiedLog};
-use kavka_io::disk::{Disk, DiskFile, OpenMode};
-use kavka_io::threads;
+use kavka_io::disk::DiskFile;
+use kavka_io::threads::{self, Worker};
 
-pub(super) const JOURNAL: &str = ".kavka_journal";
+/// Further appends sync their segments.
+const GROUP_BYTES_MAX: usize = 16 << 20;
+/// A thread keeps no larger buffer for its next group.
+const KEPT_BYTES_MAX: usize = 4 << 20;
+/// How long entries may go to a file that another program has removed.
+const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A larger ring would need fewer syncs of segments, but a start after a power loss reads all of it.
-const RING_BYTES_MAX: u64 = 128 << 20;
-/// The ring takes at most this share of a small volume.
-const VOLUME_SHARE: u64 = 64;
-/// A simulation has few records, and must fill the ring all the same.
-const SIMULATED_RING_BYTES: u64 = 32 << 10;
-pub(super) const PAGE_BYTES: u64 = 4096;
-const GROWTH_BYTES: u64 = 256 << 10;
-/// This keeps the buffer small, and each of its logs from waiting long for the bytes of the others.
-const GROUP_BYTES_MAX: u64 = 4 << 20;
-/// These syncs compete with the journal's own for the writes that a disk allows, so only a few run at once.
-const RELEASING_THREADS: usize = 4;
+type Entries = Vec<(Weak<UnifiedLog>, Entry)>;
 
-/// Positions count all bytes that were ever written, so they lie at their remainder in the file.
 #[derive(Debug, Default)]
-pub(super) struct Journal {
-    file: Option<Arc<dyn DiskFile>>,
-    file_bytes: u64,
-    ring_bytes: u64,
-    head: u64,
-    /// No entry before this position is needed.
-    tail: u64,
-    /// The logs with entries that no release has begun for, by their marks.
-    logs: BTreeMap<i64, Weak<UnifiedLog>>,
-    is_releasing: bool,
-    is_closed: bool,
-    group: Vec<u8>,
+pub(crate) struct Journal {
+    open: Mutex<OpenGroup>,
+    arrived: Condvar,
+    pub(super) ring: Mutex<Ring>,
+    in_flight: Mutex<GroupsInFlight>,
+    pub(super) release: Release,
 }
 
-/// What became of the logs of a group.
-#[derive(Default)]
-pub(super) struct Outcome {
-    pub durable: Vec<Arc<UnifiedLog>>,
-    /// These have to sync their segments.
-    pub refused: Vec<Arc<UnifiedLog>>,
+#[derive(Debug, Default)]
+struct OpenGroup {
+    bytes: Vec<u8>,
+    entries: Entries,
+    pace: Pace,
+    file_checked: Option<Instant>,
+    threads: usize,
+    waiting_threads: usize,
+}
+
+impl OpenGroup {
+    fn needs_thread(&self) -> bool {
+        !self.entries.is_empty() && self.pace.has_room()
+    }
+}
+
+#[derive(Debug, Default)]
+struct GroupsInFlight {
+    /// The number of the first.
+    ended: u64,
+    /// Each with true once its sync has returned.
+    groups: VecDeque<(Entries, bool)>,
 }
 
 impl Journal {
-    /// Journals as many of `logs` as one group takes, with one write and one sync. The others stay in `logs`.
-    pub(super) fn write(
-        &mut self,
-        dir: &LogDir,
-        logs: &mut impl Iterator<Item = Arc<UnifiedLog>>,
-    ) -> Outcome {
-        let (mut outcome, mut taken) = (Outcome::default(), Vec::new());
-        self.group.clear();
-        if self.ring_bytes == 0 {
-            self.ring_bytes = ring_bytes(dir.disk(), dir);
-        }
-        let (start, room) = self.free_stretch();
-        while (self.group.len() as u64) < GROUP_BYTES_MAX.min(self.ring_bytes / 8)
-            && let Some(log) = logs.next()
-        {
-            let before = self.group.len();
-            match self.add_entry(&log) {
-                Some(added) if self.group.len() as u64 <= room => taken.push((log, added)),
-                _ => {
-                    self.group.truncate(before);
-                    outcome.refused.push(log);
-                }
-            }
-        }
-        let is_durable = !taken.is_empty() && self.write_group(dir, start).is_ok();
-        for (log, added) in taken {
-            if is_durable {
-                self.logs
-                    .entry(added.mark)
-                    .or_insert_with(|| Arc::downgrade(&log));
-                log.on_journaled(&added);
-                outcome.durable.push(log);
-            } else {
-                outcome.refused.push(log);
-            }
-        }
-        outcome
-    }
-
-    /// Where the next group begins, and how many bytes it may have. No group wraps around the file's end.
-    fn free_stretch(&self) -> (u64, u64) {
-        let lap_end = (self.head + 1).next_multiple_of(self.ring_bytes);
-        let usual_bytes = (GROUP_BYTES_MAX + entries::ENTRY_BYTES_MAX as u64).min(self.ring_bytes / 4);
-        let (start, lap_end) = match lap_end - self.head < usual_bytes {
-            true => (lap_end, lap_end + self.ring_bytes),
-            false => (self.head, lap_end),
-        };
-        // The write fills up its last page with zeros.
-        let end = lap_end.min((self.tail + self.ring_bytes) / PAGE_BYTES * PAGE_BYTES);
-        (start, end.saturating_sub(start))
-    }
-
-    fn add_entry(&mut self, log: &UnifiedLog) -> Option<Unjournaled> {
-        let added = log.unjournaled(&log.durability.state.lock())?;
+    /// `parts` are the bytes of the entry. Returns false if the open group is full.
+    pub(super) fn add(&self, log: &UnifiedLog, entry: &Entry, parts: &[&[u8]]) -> bool {
         let place = Place {
-            mark: added.mark,
-            base_offset: added.segment.base_offset(),
-            position: added.bytes.start,
-            end_offset: added.end.message_offset,
+            mark: entry.mark,
+            base_offset: entry.from.segment_base_offset,
+            position: entry.from.relative_position_in_segment as u64,
+            proven_offset: entry.proven_offset,
         };
-        let read = |bytes: &mut [u8]| match added.segment.file()?.read_at(bytes, place.position)? {
-            count if count == bytes.len() => Ok(()),
-            _ => Err(io::ErrorKind::UnexpectedEof.into()),
-        };
-        let length = (added.bytes.end - added.bytes.start) as usize;
-        // A truncation may have cut the segment meanwhile. Any other error is left to the segment's sync.
-        entries::append(&mut self.group, place, length, read).ok()?;
-        Some(added)
-    }
-
-    fn write_group(&mut self, dir: &LogDir, start: u64) -> Result<(), LogError> {
-        dir.check_online()?;
-        let path = || dir.path().join(JOURNAL);
-        let file = match &self.file {
-            _ if self.is_closed => return Err(LogError::ShuttingDown),
-            Some(file) => file,
-            None => {
-                let created = dir.disk().open(&path(), OpenMode::CreateTruncate);
-                let file = created.map_err(|error| dir.write_failed(&path(), "creating", error))?;
-                dir.mark_dirty();
-                dir.sync_if_dirty()?;
-                self.file.insert(file)
+        let header = entries::header(place, parts);
+        let mut open = self.open.lock();
+        if open.bytes.len() >= GROUP_BYTES_MAX {
+            return false;
+        }
+        open.bytes.extend_from_slice(&header);
+        parts.iter().for_each(|part| open.bytes.extend_from_slice(part));
+        open.entries.push((Weak::clone(&log.weak), *entry));
+        // A thread that is busy looks at the group before it waits.
+        if open.entries.len() == 1 && open.needs_thread() {
+            if open.waiting_threads > 0 {
+                drop(open);
+                self.arrived.notify_one();
+            } else if open.threads < open.pace.groups_max() {
+                let worker = JournalWorker::new(log.log_dir());
+                log.log_dir()
+                    .start_thread("log-journal", worker, &mut open.threads);
             }
-        };
-        let (position, length) = (start % self.ring_bytes, self.group.len() as u64);
-        // The kernel would have to read a page that is written only in part.
-        let mut end = (position + length).next_multiple_of(PAGE_BYTES);
-        if end > self.file_bytes {
-            end = end.next_multiple_of(GROWTH_BYTES).min(self.ring_bytes);
         }
-        self.group.resize((end - position) as usize, 0);
-        let written = file.write_all_at(&self.group, position);
-        written.map_err(|error| dir.write_failed(&path(), "writing", error))?;
-        (file.sync_data()).map_err(|error| dir.fail(&path(), "flushing", error))?;
-        (self.head, self.file_bytes) = (start + length, self.file_bytes.max(end));
-        Ok(())
-    }
-
-    /// Begins to sync the segments in the background, if half of the ring is in use.
-    pub(super) fn release_if_due(&mut self, dir: &Arc<LogDir>) {
-        if self.is_releasing || self.head - self.tail < self.ring_bytes / 2 {
-            return;
-        }
-        let (logs, head, dir) = (
-            Vec::from_iter(self.logs.values().cloned()),
-            self.head,
-            Arc::clone(dir),
-        );
-        let release = move || {
-            // A log that is gone was deleted, or replaced by one that is flushed.
-            let sync = |log: &Weak<UnifiedLog>| log.upgrade().map_or(Ok(()), |log| log.sync_journaled());
-            // A failed sync has taken the directory offline.
-            if in_parallel(&logs, RELEASING_THREADS, sync).is_ok() {
-                let mut journal = dir.lanes.journal.lock();
-                (journal.tail, journal.is_releasing) = (head, false);
-                journal.release_if_due(&dir);
-            }
-        };
-        if threads::spawn("log-release", release).is_ok() {
-            self.logs.clear();
-            self.is_releasing = true;
-        }
+        true
     }
 
     /// The logs of the directory are closed and synced.
-    pub(super) fn remove(&mut self, dir: &LogDir) -> Result<(), LogError> {
-        self.is_closed = true;
-        match self.file.take() {
-            Some(_) => dir.remove_durably(JOURNAL),
-            None => Ok(()),
-        }
+    pub(crate) fn remove(&self, dir: &LogDir) -> Result<(), LogError> {
+        self.ring.lock().remove(dir)
     }
 }
 
-fn ring_bytes(disk: &dyn Disk, dir: &LogDir) -> u64 {
-    if disk.is_simulated() {
-        return SIMULATED_RING_BYTES;
+/// Each step takes a turn, so that a simulation can begin another group, or cut the power, in between.
+enum Step {
+    Idle,
+    /// The open group has to wait for its time.
+    Paused,
+    /// The group of this number is to be synced.
+    Written(u64, Arc<dyn DiskFile>),
+    Synced(u64, Duration),
+}
+
+struct JournalWorker {
+    dir: Weak<LogDir>,
+    journal: Arc<Journal>,
+    descriptor: Descriptor,
+    /// These two take the place of the open group's.
+    bytes: Vec<u8>,
+    entries: Entries,
+    step: Step,
+    last_group: Instant,
+}
+
+impl JournalWorker {
+    fn new(dir: &Arc<LogDir>) -> Self {
+        Self {
+            dir: Arc::downgrade(dir),
+            journal: Arc::clone(&dir.journal),
+            descriptor: Descriptor::default(),
+            bytes: Vec::new(),
+            entries: Vec::new(),
+            step: Step::Idle,
+            last_group: threads::now(),
+        }
     }
-    let share = disk
-        .space(dir.path())
-        .map(|space| space.total_bytes / VOLUME_SHARE);
-    // Some file systems of the network tell a size of 0.
-    let share = share.ok().filter(|bytes| *bytes > 0).unwrap_or(RING_BYTES_MAX);
-    share.next_multiple_of(GROWTH_BYTES).min(RING_BYTES_MAX)
+
+    /// Returns the wait before the next turn.
+    fn begin_group(&mut self, dir: &Arc<LogDir>) -> Option<Duration> {
+        let (mut ring, mut open) = (dir.journal.ring.lock(), dir.journal.open.lock());
+        let now = threads::now();
+        if !open.needs_thread() {
+            let is_done = open.entries.is_empty() && now - self.last_group >= IDLE_TIME_MAX;
+            open.threads -= usize::from(is_done);
+            return (!is_done).then_some(IDLE_TIME_MAX);
+        }
+        let delay = open.pace.delay(now);
+        if !delay.is_zero() {
+            self.step = Step::Paused;
+            return Some(delay);
+        }
+        open.pace.on_begin(now);
+        self.last_group = now;
+        std::mem::swap(&mut open.bytes, &mut self.bytes);
+        let entries = std::mem::replace(&mut open.entries, std::mem::take(&mut self.entries));
+        let checks_file = open.file_checked.is_none_or(|at| now - at >= FILE_CHECK_INTERVAL);
+        if checks_file {
+            open.file_checked = Some(now);
+        }
+        drop(open);
+
+        if checks_file {
+            ring.check_in_place(dir);
+        }
+        let is_other_in_flight = !dir.journal.in_flight.lock().groups.is_empty();
+        let written = ring.write(dir, &mut self.descriptor, &mut self.bytes, is_other_in_flight);
+        self.bytes.clear();
+        self.bytes.shrink_to(KEPT_BYTES_MAX);
+        dir.release_if_due(&ring);
+        let Some(file) = written else {
+            drop(ring);
+            dir.journal.open.lock().pace.on_end(None);
+            let is_synced = false;
+            dir.announce(Vec::from_iter(end_entries(&entries, is_synced)));
+            return Some(IDLE_TIME_MAX);
+        };
+        entries
+            .iter()
+            .for_each(|(log, entry)| ring.note_entry(entry.mark, log));
+        let mut in_flight = dir.journal.in_flight.lock();
+        self.step = Step::Written(in_flight.ended + in_flight.groups.len() as u64, file);
+        in_flight.groups.push_back((entries, false));
+        Some(Duration::ZERO)
+    }
+
+    /// Ends the groups at the front whose syncs have returned.
+    fn end_group(&mut self, dir: &Arc<LogDir>, number: u64) {
+        let (mut in_flight, mut changed) = (dir.journal.in_flight.lock(), Vec::new());
+        let index = (number - in_flight.ended) as usize;
+        in_flight.groups[index].1 = true;
+        while let Some((mut entries, _)) = in_flight.groups.pop_front_if(|(_, has_returned)| *has_returned) {
+            in_flight.ended += 1;
+            // A failed sync has taken the directory offline.
+            changed.extend(end_entries(&entries, dir.is_online()));
+            entries.clear();
+            self.entries = entries;
+        }
+        drop(in_flight);
+        dir.announce(changed);
+    }
+}
+
+/// Returns the logs whose listeners have yet to be told.
+fn end_entries(entries: &Entries, is_synced: bool) -> impl Iterator<Item = Arc<UnifiedLog>> {
+    entries.iter().filter_map(move |(log, entry)| {
+        let log = log.upgrade()?;
+        log.change_durable_state(|state| state.on_entry_ended(entry, is_synced));
+        log.begin_announcement().then_some(log)
+    })
+}
+
+impl Worker for JournalWorker {
+    fn turn(&mut self) -> Option<Duration> {
+        let dir = self.dir.upgrade()?;
+        match std::mem::replace(&mut self.step, Step::Idle) {
+            Step::Idle | Step::Paused => self.begin_group(&dir),
+            Step::Written(number, file) => {
+                let (_, time) = threads::timed(|| ring::sync(&dir, &*file));
+                self.step = Step::Synced(number, time);
+                Some(Duration::ZERO)
+            }
+            Step::Synced(number, time) => {
+                dir.note_sync_time(time);
+                dir.note_progress();
+                self.journal.open.lock().pace.on_end(Some(time));
+                self.end_group(&dir, number);
+                Some(IDLE_TIME_MAX)
+            }
+        }
+    }
+
+    fn wait(&mut self, timeout: Duration) -> bool {
+        match self.step {
+            Step::Idle => {}
+            Step::Synced(..) => return true,
+            // In a simulation, time passes only while a thread finds no work.
+            Step::Paused | Step::Written(..) => {
+                std::thread::sleep(timeout);
+                return false;
+            }
+        }
+        let mut open = self.journal.open.lock();
+        if !open.needs_thread() && !timeout.is_zero() {
+            open.waiting_threads += 1;
+            (self.journal.arrived).wait_while_for(&mut open, |open| !open.needs_thread(), timeout);
+            open.waiting_threads -= 1;
+        }
+        open.needs_thread()
+    }
 }

@@ -1,35 +1,72 @@
-//! The threads of a log directory that raise the durable ends of its logs.
+//! The threads of a log directory that work for single logs, so that the journal waits for none of them.
 //!
-//! One thread writes the journal, and each of its groups takes the logs that have arrived during the last
-//! sync. Other threads sync segments, so that a large sync keeps no small batch waiting. A thread starts when
-//! it is needed and ends when it is idle. The queues are bounded, because a log is in at most one, once.
+//! A thread starts when it is needed and ends when it is idle. The queues are bounded, because a log is in
+//! each at most once.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU8, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use super::journal::Journal;
+use crate::UnifiedLog;
 use crate::dirs::LogDir;
-use crate::{LogError, UnifiedLog};
+use kavka_io::recent_syncs::RecentSyncs;
 use kavka_io::threads::{self, Worker};
 
-/// After a failover, each partition that a broker takes over needs a sync of its own.
+/// After a failover, each partition that a broker takes over may need a sync of its own.
 pub(super) const SYNCING_THREADS_MAX: usize = 32;
-const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
+pub(super) const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
+/// For so few logs, waking another thread would cost more than their announcements do.
+const ANNOUNCED_IN_PLACE_MAX: usize = 16;
 
-#[derive(Debug, Default)]
-pub(crate) struct Lanes {
-    to_journal: Arc<Lane>,
-    to_sync: Arc<Lane>,
-    pub(super) journal: Mutex<Journal>,
-    turns: AtomicI64,
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Lane {
+    /// Raises the durable end of a log whose append could not add an entry to the journal.
+    Sync,
+    /// Gives a new log its mark before it needs one. Its one thread leaves most of the disk to the others.
+    Prepare,
+    /// Tells the listeners of logs that their durable ends have risen.
+    Announce,
+}
+
+impl Lane {
+    /// The name of its threads, their highest number, and how many logs one takes at a time.
+    fn shape(self) -> (&'static str, usize, usize) {
+        match self {
+            Self::Sync => ("log-sync", SYNCING_THREADS_MAX, 1),
+            Self::Prepare => ("log-prepare", 1, 64),
+            Self::Announce => ("log-announce", 4, 256),
+        }
+    }
+
+    fn work(self, mut logs: Vec<Arc<UnifiedLog>>) {
+        match self {
+            Self::Sync => logs.iter().for_each(|log| log.catch_up()),
+            Self::Prepare => {
+                // The file system then makes all these marks durable with the first sync.
+                logs.retain(|log| log.begin_preparation());
+                logs.iter().for_each(|log| log.finish_preparation());
+            }
+            Self::Announce => {
+                // A listener that has to wait comes last.
+                logs.retain(|log| !log.announce(false));
+                logs.iter().for_each(|log| _ = log.announce(true));
+            }
+        }
+    }
 }
 
 #[derive(Debug, Default)]
-struct Lane {
+pub(crate) struct Lanes {
+    queues: [Arc<SharedQueue>; 3],
+    syncs: AtomicI64,
+    recent_syncs: AtomicU8,
+}
+
+#[derive(Debug, Default)]
+struct SharedQueue {
     queue: Mutex<Queue>,
     arrived: Condvar,
 }
@@ -41,102 +78,95 @@ struct Queue {
     waiting_threads: usize,
 }
 
-impl Lanes {
-    pub(super) fn add(&self, log: &UnifiedLog, fits_journal: bool) {
-        let (lane, name, threads_max) = match fits_journal {
-            true => (&self.to_journal, "log-journal", 1),
-            false => (&self.to_sync, "log-sync", SYNCING_THREADS_MAX),
-        };
-        let mut queue = lane.queue.lock();
-        queue.logs.push_back(Weak::clone(&log.weak));
-        if queue.logs.len() > queue.waiting_threads && queue.threads < threads_max {
-            let worker = LaneWorker {
-                lane: Arc::clone(lane),
-                dir: Arc::downgrade(log.log_dir()),
-                writes_journal: fits_journal,
-            };
-            match threads::spawn_worker(name, worker) {
-                Ok(_) => queue.threads += 1,
-                Err(_) if queue.threads > 0 => {}
-                Err(error) => drop(log.log_dir().fail(&log.dir(), "starting a thread to sync", error)),
-            }
+impl LogDir {
+    /// Also finds a thread for the logs that wait already.
+    pub(super) fn add_to_lane(
+        self: &Arc<Self>,
+        lane: Lane,
+        logs: impl IntoIterator<Item = Weak<UnifiedLog>>,
+    ) {
+        let (shared, (name, threads_max, logs_a_turn)) = (&self.lanes.queues[lane as usize], lane.shape());
+        let mut queue = shared.queue.lock();
+        queue.logs.extend(logs);
+        if queue.logs.len() > queue.waiting_threads * logs_a_turn && queue.threads < threads_max {
+            let (shared, dir) = (Arc::clone(shared), Arc::downgrade(self));
+            self.start_thread(name, LaneWorker { lane, shared, dir }, &mut queue.threads);
         }
         drop(queue);
-        lane.arrived.notify_one();
+        shared.arrived.notify_one();
     }
 
-    pub(super) fn progress(&self) -> i64 {
-        self.turns.load(Ordering::Relaxed)
+    /// `threads` counts those that do this work.
+    pub(super) fn start_thread(&self, name: &str, worker: impl Worker, threads: &mut usize) {
+        match threads::spawn_worker(name, worker) {
+            Ok(_) => *threads += 1,
+            Err(_) if *threads > 0 => {}
+            Err(error) => drop(self.fail(self.path(), "starting a thread to sync", error)),
+        }
     }
 
-    /// The logs of the directory are closed and synced.
-    pub(crate) fn remove_journal(&self, dir: &LogDir) -> Result<(), LogError> {
-        self.journal.lock().remove(dir)
+    /// Tells the listeners of these logs, without waiting for any. `begin_announcement` has chosen the logs.
+    pub(super) fn announce(self: &Arc<Self>, mut logs: Vec<Arc<UnifiedLog>>) {
+        if logs.len() <= ANNOUNCED_IN_PLACE_MAX {
+            logs.retain(|log| !log.announce(false) && log.begin_announcement());
+        }
+        if !logs.is_empty() {
+            self.add_to_lane(Lane::Announce, logs.iter().map(Arc::downgrade));
+        }
+    }
+
+    /// This changes as long as the disk finishes syncs.
+    pub(super) fn progress_of_syncs(&self) -> i64 {
+        self.lanes.syncs.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn note_progress(&self) {
+        self.lanes.syncs.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// For a sync that had bytes to write.
+    pub(crate) fn note_sync_time(&self, time: Duration) {
+        let add = |recent| RecentSyncs(recent).after(time).0;
+        (self.lanes.recent_syncs).update(Ordering::Relaxed, Ordering::Relaxed, add);
+    }
+
+    pub(crate) fn recent_syncs(&self) -> RecentSyncs {
+        RecentSyncs(self.lanes.recent_syncs.load(Ordering::Relaxed))
     }
 }
 
 struct LaneWorker {
-    lane: Arc<Lane>,
+    lane: Lane,
+    shared: Arc<SharedQueue>,
     dir: Weak<LogDir>,
-    writes_journal: bool,
 }
 
 impl Worker for LaneWorker {
     fn turn(&mut self) -> Option<Duration> {
-        let mut queue = self.lane.queue.lock();
+        let mut queue = self.shared.queue.lock();
         let Some(dir) = self.dir.upgrade().filter(|_| !queue.logs.is_empty()) else {
             queue.threads -= 1;
             return None;
         };
-        if self.writes_journal {
-            let logs = std::mem::take(&mut queue.logs);
-            drop(queue);
-            write_journal(&dir, logs);
-        } else {
-            let log = queue.logs.pop_front();
-            drop(queue);
-            if let Some(log) = log.and_then(|log| log.upgrade()) {
-                sync_segments(&log);
-            }
+        let (_, _, logs_a_turn) = self.lane.shape();
+        let count = logs_a_turn.min(queue.logs.len());
+        let logs = Vec::from_iter(queue.logs.drain(..count).filter_map(|log| log.upgrade()));
+        let are_more_left = !queue.logs.is_empty();
+        drop(queue);
+        if are_more_left {
+            dir.add_to_lane(self.lane, []);
         }
-        dir.lanes.turns.fetch_add(1, Ordering::Relaxed);
+        self.lane.work(logs);
         Some(IDLE_TIME_MAX)
     }
 
     fn wait(&mut self, timeout: Duration) -> bool {
-        let mut queue = self.lane.queue.lock();
+        let mut queue = self.shared.queue.lock();
         if queue.logs.is_empty() && !timeout.is_zero() {
             queue.waiting_threads += 1;
-            (self.lane.arrived).wait_while_for(&mut queue, |queue| queue.logs.is_empty(), timeout);
+            (self.shared.arrived).wait_while_for(&mut queue, |queue| queue.logs.is_empty(), timeout);
             queue.waiting_threads -= 1;
         }
         !queue.logs.is_empty()
-    }
-}
-
-fn write_journal(dir: &Arc<LogDir>, logs: VecDeque<Weak<UnifiedLog>>) {
-    let logs = logs.iter().filter_map(Weak::upgrade);
-    let mut logs = logs
-        .inspect(|log| log.durability.state.lock().is_being_journaled = true)
-        .peekable();
-    while logs.peek().is_some() {
-        let mut journal = dir.lanes.journal.lock();
-        let outcome = journal.write(dir, &mut logs);
-        journal.release_if_due(dir);
-        drop(journal);
-        let (may_wait, fits_journal) = (false, false);
-        for log in &outcome.refused {
-            log.durability.state.lock().is_being_journaled = false;
-            dir.lanes.add(log, fits_journal);
-        }
-        outcome.durable.iter().for_each(|log| log.leave_lane(may_wait));
-    }
-}
-
-/// After an error the log is closed or its directory is offline, so it never needs a lane again.
-fn sync_segments(log: &UnifiedLog) {
-    if !log.durability.is_behind() || log.sync_to_log_end().is_ok() {
-        let may_wait = true;
-        log.leave_lane(may_wait);
     }
 }

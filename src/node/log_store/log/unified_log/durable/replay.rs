@@ -1,23 +1,24 @@
 //! Writes the entries of a journal back into their segments, before a start loads any log of the directory.
 //!
 //! The recovery then checks those bytes like all others. An entry that is torn or damaged leaves a log that
-//! ends early. If a later entry of that log is whole, durable records are lost, and the start says so.
+//! ends early. If a whole entry proves that the log was longer, records are lost, and the start says so.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::path::Path;
 
 use super::entries::{self, ENTRY_BYTES_MAX, Place};
-use super::journal::{JOURNAL, PAGE_BYTES};
 use super::lanes::SYNCING_THREADS_MAX;
-use super::mark_in;
+use super::marks::mark_in;
+use super::ring::PAGE_BYTES;
 use crate::LogError;
 use crate::dirs::LogDir;
 use crate::dirs::folder::Folder;
 use crate::dirs::partition_files::{FileKind, file_name};
 use crate::error::is_unreadable;
 use crate::manager::in_parallel;
-use kavka_io::disk::OpenMode;
+use kavka_io::disk::{OpenMode, is_no_space};
+use kavka_io::private_files::JOURNAL;
 use kavka_telemetry::{info, warn};
 
 const WINDOW_BYTES: usize = 8 << 20;
@@ -46,8 +47,8 @@ impl LogDir {
                 );
                 for folder in &folders[&place.mark] {
                     match ends.get_mut(folder) {
-                        Some(end) => *end = place.end_offset.max(*end),
-                        None => drop(ends.insert(folder.clone(), place.end_offset)),
+                        Some(end) => *end = place.proven_offset.max(*end),
+                        None => drop(ends.insert(folder.clone(), place.proven_offset)),
                     }
                 }
             }
@@ -120,13 +121,24 @@ impl LogDir {
         let write = || {
             let file = self.disk().open(segment, OpenMode::ReadWrite)?;
             for (position, bytes) in runs {
-                // After a failed sync, the page cache shows bytes that the disk lacks. Otherwise equal bytes
-                // are left alone, because some full disks cannot even overwrite.
+                // After a failed sync, the page cache shows bytes that the disk lacks.
+                if !self.boot_marker.was_found() {
+                    match file.write_all_at(bytes, *position) {
+                        Err(error) if is_no_space(&error) => file.drop_cache_from(*position)?,
+                        Err(error) => return Err(error),
+                        Ok(()) => continue,
+                    }
+                }
+                // Equal bytes are left alone, because a full disk that copies on write cannot overwrite them.
                 let mut found = vec![0; bytes.len()];
-                let is_there = self.boot_marker.was_found()
-                    && (file.read_at(&mut found, *position)).is_ok_and(|count| found[..count] == *bytes);
-                if !is_there {
-                    file.write_all_at(bytes, *position)?;
+                let count = file.read_at(&mut found, *position).unwrap_or(0);
+                let equal = found[..count]
+                    .iter()
+                    .zip(bytes)
+                    .take_while(|(a, b)| a == b)
+                    .count();
+                if equal < bytes.len() {
+                    file.write_all_at(&bytes[equal..], position + equal as u64)?;
                 }
             }
             Ok(())

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use kavka_io::clock::MonotonicMs;
+use kavka_io::private_files::PROBATION;
 
 use super::RaftDriver;
 use crate::RaftError;
@@ -184,7 +185,7 @@ impl RaftDriver {
             Output::VoteWithheld(awaited) => warn!(
                 "this controller has a new or a repaired disk, so it elects no leader until it has heard from \
                  all voters. Start the voters {awaited:?}. If they are lost for good, stop this node and delete {}",
-                log.dir().join(probation_mark::FILE_NAME).display()
+                log.dir().join(PROBATION).display()
             ),
             Output::Flush => self.is_flush_needed = true,
             Output::HighWatermark(high_watermark) => {
