@@ -12,7 +12,7 @@ from harness.figures import Figures, number, ratio
 from harness.systems import ROOT, note
 
 PAGES = (ROOT / "docs" / "reference" / "broker" / "performance.md", ROOT / "README.md")
-MINUTES = 35
+MINUTES = 45
 BOTH, ALONE = "apache,kavka", "kavka"
 # The systems and the loads of each bench. The most important come first, because the time may run out.
 # Apache Kafka takes part only with its full warm-up, or where a cold start is what is measured.
@@ -98,6 +98,8 @@ TABLES: dict[str, dict[tuple[str, str], str]] = {
         ),
         ("durable", "transactions, 1 producer"): "transactions of one producer",
         ("durable", "transactions, 50 producers"): "transactions of 50 producers together",
+    },
+    "syncs": {
         ("syncs", "asynchronous commits"): "commits of a librdkafka consumer that commits after each record",
         ("syncs", "small batches"): "records of librdkafka in small batches on 1,000 partitions",
         ("syncs", "Kafka Streams"): "records of Kafka Streams with exactly-once",
