@@ -333,8 +333,18 @@ mod log_placement_test {
 
         let fixture = Fixture::on_dirs(disk, clock, &dirs);
         fixture.publish(&records);
-        let future = fixture.manager.log_manager().future(log.topic_partition());
-        assert_eq!(future.and_then(|future| future.topic_id()), Some(id));
+        // The move goes on in the background, so the copy may have taken the log's place already.
+        let (logs, name) = (fixture.manager.log_manager(), log.topic_partition());
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+        let copy = loop {
+            let found = logs.future(name).or_else(|| logs.get(name));
+            if let Some(copy) = found.filter(|it| it.dir().starts_with("/b")) {
+                break copy;
+            }
+            assert!(std::time::Instant::now() < deadline, "the copy is gone");
+            std::thread::yield_now();
+        };
+        assert_eq!(copy.topic_id(), Some(id));
     }
 
     #[test]
