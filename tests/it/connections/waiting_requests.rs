@@ -78,7 +78,7 @@ fn produces_that_wait_take_no_memory() {
 }
 
 #[test]
-fn more_than_five_produces_wait_only_if_they_are_idempotent() {
+fn more_than_five_produces_wait_only_if_they_are_small() {
     const PARTITIONS: i32 = 8;
     let mut cluster = Cluster::with_own_controller(2, &[("broker.session.timeout.ms", "3600000")]);
     cluster.create_topic("t", &[&[1, 2][..]; PARTITIONS as usize], &[]);
@@ -87,35 +87,23 @@ fn more_than_five_produces_wait_only_if_they_are_idempotent() {
     }
     cluster.node(2).pause();
     // Sends a batch to each partition, and tells whether the last one was appended.
-    let are_all_appended = |producer: Option<topic::Producer>| {
-        let request = |partition, acks, producer| {
-            topic::produce_request("t", partition, acks, topic::batch(producer, &["x".to_owned()]))
-        };
+    let are_all_appended = |batch_bytes| {
+        let request =
+            |partition, acks| topic::produce_request("t", partition, acks, topic::large_batch(batch_bytes));
         let (mut client, mut other) = (cluster.client(1), cluster.client(1));
         let mut append = |request: ProduceRequest| {
             other.call(PRODUCE, &request).responses[0].partition_responses[0].base_offset
         };
-        let before = append(request(PARTITIONS - 1, 1, None));
-        (0..PARTITIONS).for_each(|partition| {
-            client.send(
-                PRODUCE,
-                &request(partition, -1, producer).with_timeout_ms(600_000),
-            )
-        });
+        let before = append(request(PARTITIONS - 1, 1));
+        for partition in 0..PARTITIONS {
+            client.send(PRODUCE, &request(partition, -1).with_timeout_ms(600_000));
+        }
         append(produce(-1).with_timeout_ms(200));
-        append(request(PARTITIONS - 1, 1, None)) > before + 1
+        append(request(PARTITIONS - 1, 1)) > before + 1
     };
-    assert!(!are_all_appended(None));
+    assert!(!are_all_appended(33 * 1024));
     // On a busy machine, the first request may be late before the last one is read.
-    let mut id = 0;
-    wait_until("all batches of an idempotent producer wait together", || {
-        id += 1;
-        are_all_appended(Some(topic::Producer {
-            id,
-            epoch: 0,
-            sequence: 0,
-        }))
-    });
+    wait_until("all small batches wait together", || are_all_appended(1));
 }
 
 #[test]
