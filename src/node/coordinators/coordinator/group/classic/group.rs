@@ -140,6 +140,8 @@ pub struct ClassicGroup {
     subscribed_topics: Option<HashSet<StrBytes>>,
     /// True if a member has joined during the current delay of the initial rebalance.
     pub(crate) new_member_added: bool,
+    /// True from an assignment that could not be stored until the next rebalance has paused.
+    pub(crate) owes_pause: bool,
 }
 
 impl ClassicGroup {

@@ -124,6 +124,10 @@ impl<'a> ClassicOperation<'a> {
         self.outcome.records.push(record);
         self.outcome.pending = Some(Box::new(move |shard, context, result| {
             let result = result.map_err(coordinator_error);
+            // The members are not to blame for the rebalances of a coordinator that cannot write.
+            if let Err(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable) = result {
+                shard.rebalances.forget(&group_id);
+            }
             let outcome = shard.with_classic(context, &group_id, |classic| then(classic, result));
             outcome.unwrap_or_default()
         }));

@@ -542,6 +542,32 @@ mod syncing {
         }
         assert_eq!(fixture.state(), "PreparingRebalance");
     }
+
+    #[test]
+    fn group_on_a_full_disk_rebalances_once_a_second_and_is_not_blamed() {
+        let mut fixture = Fixture::new();
+        let mut joined = fixture.stable_group(1).remove(0);
+        fixture.fail = Some(ErrorCode::KafkaStorageError);
+        for round in 0..20 {
+            fixture.shard.set_time(fixture.now_ms);
+            let token = fixture.join(rejoin(&joined));
+            if round > 0 {
+                fixture.sleep(999);
+                assert!(fixture.joined(token).is_none());
+                fixture.sleep(1);
+            }
+            joined = fixture.joined(token).unwrap();
+            let told = fixture.sync_now(&joined, &[]);
+            assert_eq!(told.error_code, ErrorCode::NotCoordinator.code());
+        }
+        assert!(fixture.shard.restless_groups(fixture.context().now_ms).is_empty());
+
+        fixture.fail = None;
+        let token = fixture.join(rejoin(&joined));
+        fixture.sleep(1000);
+        joined = fixture.joined(token).unwrap();
+        assert_eq!(fixture.sync_now(&joined, &[]).error_code, 0);
+    }
 }
 
 mod staying {

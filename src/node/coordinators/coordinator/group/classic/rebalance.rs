@@ -12,6 +12,10 @@ use crate::runtime::TimerEvent;
 use kavka_protocol::ErrorCode;
 use kavka_telemetry::info;
 
+/// Members rejoin at once if their assignment could not be stored. Without a pause, a group would rebalance
+/// hundreds of times a second while its coordinator's disk is full.
+const PAUSE_MS: i32 = 1000;
+
 impl ClassicOperation<'_> {
     /// Starts a rebalance, or completes the running one if no member is missing any more.
     pub(super) fn on_members_changed(&mut self, reason: &str) {
@@ -70,6 +74,9 @@ impl ClassicOperation<'_> {
     /// Removes the dynamic members that did not rejoin, starts the next generation and answers every
     /// JoinGroup.
     pub(super) fn complete_join(&mut self) {
+        if std::mem::take(&mut self.group.owes_pause) && !self.group.is_empty() {
+            return self.schedule(ClassicTimer::CompleteJoin, PAUSE_MS);
+        }
         self.cancel(ClassicTimer::CompleteJoin);
         for member_id in self.group.not_yet_rejoined_dynamic_members() {
             self.remove_member(&member_id, "it did not rejoin in time");

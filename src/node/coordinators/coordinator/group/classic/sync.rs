@@ -100,7 +100,10 @@ impl ClassicOperation<'_> {
             classic.complete_sync(result.map(|()| &assignments));
             match result {
                 Ok(()) => classic.group.transition_to(Stable, classic.now_ms),
-                Err(_) => classic.prepare_rebalance("the assignment could not be stored"),
+                Err(_) => {
+                    classic.group.owes_pause = true;
+                    classic.prepare_rebalance("the assignment could not be stored");
+                }
             }
         });
     }

@@ -178,7 +178,7 @@ impl RecentRebalances {
         }
     }
 
-    pub(super) fn forget(&mut self, group_id: &StrBytes) {
+    pub(in crate::group) fn forget(&mut self, group_id: &StrBytes) {
         self.groups.remove(group_id);
     }
 }
