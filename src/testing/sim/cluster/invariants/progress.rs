@@ -2,12 +2,14 @@
 //! elects leaders, repairs damage, finishes its moves and returns to its preferred leaders, and all replicas
 //! become equal.
 
-use super::super::log_files;
+use super::super::log_files::{self, StoredBatch};
 use super::super::world::World;
 use super::{PartitionInvariants, compaction, configs, directories, exactly_once, registration};
 use crate::isolation::note;
 use kavka_api::cluster::troubles;
 use kavka_concepts::node_report::{StoreRequest, TroubleKind};
+use kavka_io::disk::Disk;
+use kavka_log::FetchIsolation;
 
 pub fn is_fully_replicated(world: &World) -> bool {
     let image = world.metadata();
@@ -59,7 +61,18 @@ pub fn unsound_segment(world: &World, id: i32) -> Option<String> {
             .iter()
             .find(|batch| !batch.is_intact() || !committed.contains(batch));
         let mut expected = committed.batches.range(start..).map(|(_, it)| &it.batch);
-        let missing = expected.find(|batch| !partition.configs.was_compacted && !batches.contains(batch));
+        // Damage below the log start needs no repair, but it ends the walk through its file. The node is
+        // asked only for a batch that is whole in a file, so that this judge finds no damage for it.
+        let lies_behind_damage = |batch: &StoredBatch| {
+            let files = partition.segments_on(disk).into_iter();
+            let mut files = files.filter_map(|segment| disk.read(&segment.path).ok());
+            let read = || log.read_bytes(batch.header.base_offset, 1, FetchIsolation::LogEnd, true);
+            files.any(|file| file.windows(batch.bytes.len()).any(|it| it == batch.bytes))
+                && read().is_ok_and(|served| served == batch.bytes)
+        };
+        let missing = expected.find(|batch| {
+            !partition.configs.was_compacted && !batches.contains(batch) && !lies_behind_damage(batch)
+        });
         Some(format!(
             "{name} is damaged at {}",
             wrong.or(missing)?.header.base_offset
