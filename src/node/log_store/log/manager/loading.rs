@@ -18,7 +18,6 @@ use crate::checkpoint::{
     PARTITION_METADATA, PartitionOffsets, RECOVERY_POINT_CHECKPOINT, parse_offsets,
 };
 use crate::dirs::context::TierPolicies;
-use crate::dirs::deferred::Deletion;
 use crate::dirs::folder::{Folder, FolderKind};
 use crate::dirs::partition_files::{PartitionDir, PartitionFiles};
 use crate::error::unless_disk_full;
@@ -286,14 +285,8 @@ impl LogManager {
         let path = dir.path().join(&folder.name);
         match folder.kind {
             FolderKind::Deleted => {
-                let due_ms = self
-                    .context
-                    .clock
-                    .monotonic_ms()
-                    .saturating_add(config.file_delete_delay_ms);
                 // The process may have been killed before it synced the folder's new name.
-                dir.dir.mark_deletion();
-                dir.dir.deferred.delete_at(due_ms, Deletion::Folder(path));
+                self.delete_folder_after(config.file_delete_delay_ms, &dir.dir, path);
                 return Ok(());
             }
             FolderKind::Stray => {

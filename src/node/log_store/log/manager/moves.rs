@@ -22,6 +22,7 @@ use std::sync::Arc;
 use super::{ManagedDir, set_log};
 use crate::checkpoint::PARTITION_METADATA;
 use crate::cleaner::manager::checkpoint_cleaned;
+use crate::dirs::LogDir;
 use crate::dirs::deferred::Deletion;
 use crate::dirs::folder::Folder;
 use crate::{LogError, LogManager, UnifiedLog};
@@ -232,10 +233,15 @@ impl LogManager {
                 .remove_dir_all(&path)
                 .map_err(|error| log.log_dir().fail(&path, "deleting", error));
         };
-        log.log_dir().mark_deletion();
-        let due_ms = self.context.clock.monotonic_ms().saturating_add(delay_ms);
-        log.log_dir().deferred.delete_at(due_ms, Deletion::Folder(path));
+        self.delete_folder_after(delay_ms, log.log_dir(), path);
         Ok(())
+    }
+
+    /// The folder has its `-delete` name, which is synced before any of its files goes.
+    pub(super) fn delete_folder_after(&self, delay_ms: i64, dir: &LogDir, folder: PathBuf) {
+        dir.mark_deletion();
+        let due_ms = self.context.clock.monotonic_ms().saturating_add(delay_ms);
+        dir.deferred.delete_at(due_ms, Deletion::Folder(folder));
     }
 
     /// Makes the future log the current one. The caller ensures that it has all records and that nobody

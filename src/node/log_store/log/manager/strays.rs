@@ -13,7 +13,6 @@ use uuid::Uuid;
 
 use crate::checkpoint::{PARTITION_METADATA, parse_partition_metadata};
 use crate::dirs::LogDir;
-use crate::dirs::deferred::Deletion;
 use crate::dirs::folder::{Folder, FolderKind};
 use crate::dirs::partition_files::PartitionDir;
 use crate::{LogError, LogManager, UnifiedLog};
@@ -130,9 +129,7 @@ impl LogManager {
             .join(Folder::deleted_name(&folder.topic_partition, self.random_id()));
         PartitionDir::new(path.clone()).rename(self.disk(), deleted.clone())?;
         self.strays.lock().remove(&path);
-        dir.mark_deletion();
-        let due_ms = self.context.clock.monotonic_ms().saturating_add(delay_ms);
-        dir.deferred.delete_at(due_ms, Deletion::Folder(deleted));
+        self.delete_folder_after(delay_ms, dir, deleted);
         Ok(())
     }
 

@@ -67,7 +67,7 @@ pub(crate) struct MetadataLog {
     lacks_room: AtomicBool,
     /// The records of removals that the log has given up, with the offsets of their batches. It is `None`
     /// unless a broker has yet to load its logs. The lock is held while the history is read or shortened.
-    pub shortened_removals: Mutex<Option<Vec<(i64, MetadataRecord)>>>,
+    shortened_removals: Mutex<Option<Vec<(i64, MetadataRecord)>>>,
     pub end_offset_at_start: i64,
 }
 
@@ -510,6 +510,10 @@ impl MetadataLog {
         self.forget_snapshots_before(id, MonotonicMs::START)?;
         self.remove_forgotten(MonotonicMs::MAX)?;
         self.log.free_metadata_below(id.offset, now_ms).map_err(log_error)
+    }
+
+    pub fn keep_removals(&self, is_on: bool) {
+        *self.shortened_removals.lock() = is_on.then(Vec::new);
     }
 
     /// The history below `end` may go while the result is held. Returns `None` while a broker reads it.

@@ -126,7 +126,7 @@ impl RaftClient {
     /// While this is on, `visit_removals` also knows the records that retention or a full disk takes from the
     /// log.
     pub fn keep_removals(&self, is_on: bool) {
-        *self.shared.log.shortened_removals.lock() = is_on.then(Vec::new);
+        self.shared.log.keep_removals(is_on);
     }
 
     /// Visits the known records below `end` that delete a topic or change replicas, also those that a

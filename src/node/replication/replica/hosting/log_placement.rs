@@ -22,9 +22,9 @@ use kavka_telemetry::warn;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Removal {
     Topic(Uuid),
-    /// The topic was deleted while this node was away. A stray of an earlier deletion was put back by
-    /// somebody.
-    TopicMeanwhile(Uuid),
+    /// Only this deletes a stray at the start. If the node had seen the deletion before it stopped, somebody
+    /// must have put the stray back.
+    TopicWhileAway(Uuid),
     /// The partition was assigned to other brokers than this one.
     Replica(Uuid, i32),
 }
@@ -43,7 +43,7 @@ impl ReplicaManager {
         let mut visit = |record: &MetadataRecord, is_new: bool| match record {
             MetadataRecord::RemoveTopic(record) => {
                 removed.insert(Removal::Topic(record.topic_id));
-                removed.extend(is_new.then_some(Removal::TopicMeanwhile(record.topic_id)));
+                removed.extend(is_new.then_some(Removal::TopicWhileAway(record.topic_id)));
             }
             MetadataRecord::PartitionChange(record) => {
                 if let Some(replicas) = &record.replicas
@@ -194,7 +194,7 @@ impl ReplicaManager {
         let standing_of =
             |log: &UnifiedLog| self.standing_of(image, log, |removal| removed.contains(&removal));
         let default_delay_ms = || (self.topic_log_config)(&Default::default()).file_delete_delay_ms;
-        let is_deleted = |topic_id| removed.contains(&Removal::TopicMeanwhile(topic_id));
+        let is_deleted = |topic_id| removed.contains(&Removal::TopicWhileAway(topic_id));
         self.log_manager()
             .delete_strays(|topic_id| is_deleted(topic_id).then(default_delay_ms));
         let before_kill = self.log_manager().load_logs(&config_of, &standing_of)?;
@@ -315,6 +315,17 @@ mod log_placement_test {
     use kavka_metadata::{MetadataProvenance, MetadataPublisher};
     use kavka_protocol::records::metadata::{PartitionChangeRecord, RemoveTopicRecord};
 
+    fn wait_for<T>(what: &str, find: impl Fn() -> Option<T>) -> T {
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+        loop {
+            if let Some(found) = find() {
+                return found;
+            }
+            assert!(std::time::Instant::now() < deadline, "waited in vain for {what}");
+            std::thread::yield_now();
+        }
+    }
+
     #[test]
     fn copy_of_a_move_gets_its_lost_topic_id_back() {
         let (dirs, id) = (["/a", "/b"], Uuid::from_u128(100));
@@ -335,15 +346,10 @@ mod log_placement_test {
         fixture.publish(&records);
         // The move goes on in the background, so the copy may have taken the log's place already.
         let (logs, name) = (fixture.manager.log_manager(), log.topic_partition());
-        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-        let copy = loop {
+        let copy = wait_for("the copy", || {
             let found = logs.future(name).or_else(|| logs.get(name));
-            if let Some(copy) = found.filter(|it| it.dir().starts_with("/b")) {
-                break copy;
-            }
-            assert!(std::time::Instant::now() < deadline, "the copy is gone");
-            std::thread::yield_now();
-        };
+            found.filter(|it| it.dir().starts_with("/b"))
+        });
         assert_eq!(copy.topic_id(), Some(id));
     }
 
@@ -416,14 +422,7 @@ mod log_placement_test {
         removal.topic_id = moved;
         fixture.publish(&[MetadataRecord::RemoveTopic(removal)]);
         let exists = |name: &str| fixture.disk.exists(&Path::new("/data").join(name));
-        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-        while exists(&strays[1]) {
-            assert!(
-                std::time::Instant::now() < deadline,
-                "the stray outlives its topic"
-            );
-            std::thread::yield_now();
-        }
+        wait_for("the stray to go", || (!exists(&strays[1])).then_some(()));
         assert!(exists(&strays[0]));
     }
 }

@@ -203,6 +203,7 @@ impl UnifiedLog {
                 true => state.require_flush(end_offset),
                 false => state.require(end_offset),
             }
+            // `committable_end` takes no lock, so the flag must be set before the new log end shows.
             self.durability.is_behind.store(true, Ordering::SeqCst);
             self.log_end.store(to);
             if let Some(entry) = state.next_entry(to).filter(|entry| entry.from == from) {
