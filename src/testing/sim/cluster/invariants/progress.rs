@@ -60,9 +60,10 @@ pub fn unsound_segment(world: &World, id: i32) -> Option<String> {
         let wrong = batches
             .iter()
             .find(|batch| !batch.is_intact() || !committed.contains(batch));
-        let mut expected = committed.batches.range(start..).map(|(_, it)| &it.batch);
+        let all = committed.batches.values().map(|it| &it.batch);
+        let mut expected = all.filter(|batch| batch.header.last_offset() >= start);
         // Damage below the log start needs no repair, but it ends the walk through its file. The node is
-        // asked only for a batch that is whole in a file, so that this judge finds no damage for it.
+        // asked only for a batch that is whole in a file, so that this judge finds no damage to repair.
         let lies_behind_damage = |batch: &StoredBatch| {
             let files = partition.segments_on(disk).into_iter();
             let mut files = files.filter_map(|segment| disk.read(&segment.path).ok());
