@@ -275,9 +275,13 @@ fn remedy(request: &str, error: ErrorCode, is_mirrored: bool) -> &'static str {
         NotEnoughReplicas | NotEnoughReplicasAfterAppend => {
             "Bring replicas in sync, or lower min.insync.replicas."
         }
-        NotLeaderOrFollower | NotCoordinator => {
+        NotLeaderOrFollower => {
             "The client keeps arriving at the wrong broker. See whether each address in advertised.listeners leads \
              to its own broker from where the client runs, also through a load balancer, NAT or DNS."
+        }
+        NotCoordinator => {
+            "If the coordinator's disk was full or has failed, this ends with that. Otherwise see whether each \
+             address in advertised.listeners leads to its own broker from where the client runs."
         }
         RequestTimedOut => {
             "Look for a slow follower, disk or controller, or raise the client's request.timeout.ms."

@@ -74,7 +74,8 @@ impl ClassicOperation<'_> {
     /// Removes the dynamic members that did not rejoin, starts the next generation and answers every
     /// JoinGroup.
     pub(super) fn complete_join(&mut self) {
-        if std::mem::take(&mut self.group.owes_pause) && !self.group.is_empty() {
+        let owes_pause = std::mem::take(&mut self.group.owes_pause);
+        if owes_pause && self.group.has_all_members_joined() && !self.group.is_empty() {
             return self.schedule(ClassicTimer::CompleteJoin, PAUSE_MS);
         }
         self.cancel(ClassicTimer::CompleteJoin);

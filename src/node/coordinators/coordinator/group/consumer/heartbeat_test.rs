@@ -6,6 +6,7 @@ use crate::group::consumer_fixture_test::*;
 use crate::group::fixture_test::*;
 use crate::group::records::GroupRecord;
 use crate::group::shard::GroupOutcome;
+use crate::runtime::CoordinatorShard;
 use crate::runtime::timer::TimerQueue;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -593,6 +594,17 @@ fn failed_append_leaves_nothing_behind() {
     fixture.fail = Some(ErrorCode::NotEnoughReplicas);
     fixture.beat(&joining("a", &["one"]));
     assert!(fixture.shard.consumer_group("group").is_none());
+}
+
+#[test]
+fn member_is_not_blamed_for_epochs_that_cannot_be_stored() {
+    let mut fixture = stable(&["a"], 2);
+    fixture.shard.set_time(fixture.now_ms);
+    fixture.fail = Some(ErrorCode::KafkaStorageError);
+    for _ in 0..20 {
+        fixture.beat(&joining("b", &["one"]));
+    }
+    assert!(fixture.shard.restless_groups(fixture.now_ms).is_empty());
 }
 
 #[test]

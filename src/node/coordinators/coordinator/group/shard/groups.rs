@@ -184,6 +184,8 @@ impl GroupShard {
     pub(super) fn revert_groups(&mut self, offset: i64) -> Vec<GroupEffect> {
         let mut effects = Vec::new();
         for (group_id, undo) in self.undo.revert(offset) {
+            // Its members will try again and again, and are not to blame for that.
+            self.rebalances.forget(&group_id);
             match undo {
                 GroupUndo::Change(undo) => {
                     if let Some(group) = self.groups.get_mut(&group_id) {
