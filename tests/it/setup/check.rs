@@ -9,7 +9,7 @@ use std::process::Command;
 
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
-use crate::support::node::{Node, kavka_command, wait_until};
+use crate::support::node::{Node, captured, kavka_command, wait_until};
 use crate::support::ports::Port;
 use crate::support::{tool, topic};
 
@@ -171,8 +171,8 @@ fn owner_of_the_files_passes_although_snapshots_are_read_only() {
                 .unwrap()
                 .success()
         );
-        command = Command::new(binary);
-        command.env_clear().uid(65534);
+        command = captured(Command::new(binary));
+        command.uid(65534);
         let probe = Command::new(command.get_program())
             .arg("--version")
             .uid(65534)

@@ -404,7 +404,7 @@ const INHERITED: [&str; 8] = [
     "TMPDIR",
 ];
 
-fn captured(mut command: Command) -> Command {
+pub fn captured(mut command: Command) -> Command {
     let inherited = std::env::vars_os().filter(|(name, _)| INHERITED.iter().any(|it| name == it));
     command.env_clear().envs(inherited);
     // The tools must not find the user's profiles.
