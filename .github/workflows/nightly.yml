@@ -11,7 +11,7 @@ jobs:
       fail-fast: false
       matrix:
         # `scripts/test-long --lint` fails if these are too few.
-        shard: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23]
+        shard: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25]
     runs-on: ubuntu-24.04
     # A shard first builds what it needs.
     timeout-minutes: 150
