@@ -20,6 +20,9 @@ pub(super) const SYNCING_THREADS_MAX: usize = 32;
 pub(super) const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
 /// For so few logs, waking another thread would cost more than their announcements do.
 const ANNOUNCED_IN_PLACE_MAX: usize = 16;
+/// Logs are prepared only once none has arrived for this long, because syncs of new folders make the creation
+/// of further ones several times slower.
+const PREPARATION_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Lane {
@@ -89,8 +92,14 @@ impl LogDir {
         let mut queue = shared.queue.lock();
         queue.logs.extend(logs);
         if queue.logs.len() > queue.waiting_threads * logs_a_turn && queue.threads < threads_max {
-            let (shared, dir) = (Arc::clone(shared), Arc::downgrade(self));
-            self.start_thread(name, LaneWorker { lane, shared, dir }, &mut queue.threads);
+            let worker = LaneWorker {
+                lane,
+                shared: Arc::clone(shared),
+                dir: Arc::downgrade(self),
+                logs_left: 0,
+                is_paused: false,
+            };
+            self.start_thread(name, worker, &mut queue.threads);
         }
         drop(queue);
         shared.arrived.notify_one();
@@ -139,6 +148,9 @@ struct LaneWorker {
     lane: Lane,
     shared: Arc<SharedQueue>,
     dir: Weak<LogDir>,
+    /// The length of the queue after this worker's last look at it.
+    logs_left: usize,
+    is_paused: bool,
 }
 
 impl Worker for LaneWorker {
@@ -148,12 +160,17 @@ impl Worker for LaneWorker {
             queue.threads -= 1;
             return None;
         };
+        self.is_paused = matches!(self.lane, Lane::Prepare) && queue.logs.len() > self.logs_left;
+        if self.is_paused {
+            self.logs_left = queue.logs.len();
+            return Some(PREPARATION_PAUSE);
+        }
         let (_, _, logs_a_turn) = self.lane.shape();
         let count = logs_a_turn.min(queue.logs.len());
         let logs = Vec::from_iter(queue.logs.drain(..count).filter_map(|log| log.upgrade()));
-        let are_more_left = !queue.logs.is_empty();
+        self.logs_left = queue.logs.len();
         drop(queue);
-        if are_more_left {
+        if self.logs_left > 0 {
             dir.add_to_lane(self.lane, []);
         }
         self.lane.work(logs);
@@ -161,6 +178,10 @@ impl Worker for LaneWorker {
     }
 
     fn wait(&mut self, timeout: Duration) -> bool {
+        if self.is_paused {
+            std::thread::sleep(timeout);
+            return false;
+        }
         let mut queue = self.shared.queue.lock();
         if queue.logs.is_empty() && !timeout.is_zero() {
             queue.waiting_threads += 1;
@@ -168,5 +189,33 @@ impl Worker for LaneWorker {
             queue.waiting_threads -= 1;
         }
         !queue.logs.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod lanes_test {
+    use super::*;
+    use crate::log_manager_test::{TestClock, open_manager};
+    use kavka_io::sim_disk::SimDisk;
+
+    #[test]
+    fn no_log_is_prepared_while_further_ones_arrive() {
+        let manager = open_manager(Arc::new(SimDisk::new()), TestClock::at(0), &["/logs".into()]);
+        let shared = Arc::<SharedQueue>::default();
+        let mut worker = LaneWorker {
+            lane: Lane::Prepare,
+            shared: Arc::clone(&shared),
+            dir: Arc::downgrade(&manager.dirs[0].dir),
+            logs_left: 0,
+            is_paused: false,
+        };
+        for _ in 0..3 {
+            shared.queue.lock().logs.push_back(Weak::new());
+            assert_eq!(worker.turn(), Some(PREPARATION_PAUSE));
+            assert!(!worker.wait(Duration::ZERO));
+        }
+        assert_eq!(shared.queue.lock().logs.len(), 3);
+        worker.turn();
+        assert!(shared.queue.lock().logs.is_empty());
     }
 }
