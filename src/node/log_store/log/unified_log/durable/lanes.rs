@@ -20,8 +20,10 @@ pub(super) const SYNCING_THREADS_MAX: usize = 32;
 pub(super) const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
 /// For so few logs, waking another thread would cost more than their announcements do.
 const ANNOUNCED_IN_PLACE_MAX: usize = 16;
-/// Logs are prepared only once none has arrived for this long, because syncs of new folders make the creation
-/// of further ones several times slower.
+/// A thread prepares this many logs as they arrive.
+const PREPARED_AT_ONCE: usize = 64;
+/// The rest waits until no log has arrived for this long, because syncs of new folders make the creation of
+/// further ones several times slower.
 const PREPARATION_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, Copy)]
@@ -96,6 +98,7 @@ impl LogDir {
                 lane,
                 shared: Arc::clone(shared),
                 dir: Arc::downgrade(self),
+                logs_taken: 0,
                 logs_left: 0,
                 is_paused: false,
             };
@@ -148,6 +151,7 @@ struct LaneWorker {
     lane: Lane,
     shared: Arc<SharedQueue>,
     dir: Weak<LogDir>,
+    logs_taken: usize,
     /// The length of the queue after this worker's last look at it.
     logs_left: usize,
     is_paused: bool,
@@ -160,7 +164,8 @@ impl Worker for LaneWorker {
             queue.threads -= 1;
             return None;
         };
-        self.is_paused = matches!(self.lane, Lane::Prepare) && queue.logs.len() > self.logs_left;
+        let may_pause = matches!(self.lane, Lane::Prepare) && self.logs_taken >= PREPARED_AT_ONCE;
+        self.is_paused = may_pause && queue.logs.len() > self.logs_left;
         if self.is_paused {
             self.logs_left = queue.logs.len();
             return Some(PREPARATION_PAUSE);
@@ -168,7 +173,7 @@ impl Worker for LaneWorker {
         let (_, _, logs_a_turn) = self.lane.shape();
         let count = logs_a_turn.min(queue.logs.len());
         let logs = Vec::from_iter(queue.logs.drain(..count).filter_map(|log| log.upgrade()));
-        self.logs_left = queue.logs.len();
+        (self.logs_taken, self.logs_left) = (self.logs_taken + count, queue.logs.len());
         drop(queue);
         if self.logs_left > 0 {
             dir.add_to_lane(self.lane, []);
@@ -199,16 +204,22 @@ mod lanes_test {
     use kavka_io::sim_disk::SimDisk;
 
     #[test]
-    fn no_log_is_prepared_while_further_ones_arrive() {
+    fn only_the_first_logs_are_prepared_while_further_ones_arrive() {
         let manager = open_manager(Arc::new(SimDisk::new()), TestClock::at(0), &["/logs".into()]);
         let shared = Arc::<SharedQueue>::default();
         let mut worker = LaneWorker {
             lane: Lane::Prepare,
             shared: Arc::clone(&shared),
             dir: Arc::downgrade(&manager.dirs[0].dir),
+            logs_taken: 0,
             logs_left: 0,
             is_paused: false,
         };
+        for _ in 0..PREPARED_AT_ONCE {
+            shared.queue.lock().logs.push_back(Weak::new());
+            worker.turn();
+            assert!(shared.queue.lock().logs.is_empty());
+        }
         for _ in 0..3 {
             shared.queue.lock().logs.push_back(Weak::new());
             assert_eq!(worker.turn(), Some(PREPARATION_PAUSE));
