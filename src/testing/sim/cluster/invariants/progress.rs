@@ -67,7 +67,7 @@ pub fn unsound_segment(world: &World, id: i32) -> Option<String> {
         let lies_behind_damage = |batch: &StoredBatch| {
             let files = partition.segments_on(disk).into_iter();
             let mut files = files.filter_map(|segment| disk.read(&segment.path).ok());
-            let read = || log.read_bytes(batch.header.base_offset, 1, FetchIsolation::LogEnd, true);
+            let read = || log.read_bytes(batch.header.last_offset(), 1, FetchIsolation::LogEnd, true);
             files.any(|file| file.windows(batch.bytes.len()).any(|it| it == batch.bytes))
                 && read().is_ok_and(|served| served == batch.bytes)
         };
