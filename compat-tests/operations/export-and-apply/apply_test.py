@@ -25,7 +25,7 @@ configs --alter --user shop --client web --add-config producer_byte_rate=1048576
 configs --alter --user-defaults --add-config request_percentage=12.5
 configs --alter --ip 127.0.0.9 --add-config connection_creation_rate=50
 acls --add --allow-principal User:shop --producer --topic ord --resource-pattern-type prefixed
-acls --add --allow-principal User:CN=a,O=b --consumer --topic * --group a*
+acls --add --allow-principal User:CN=a,O=b --consumer --topic * --group a
 acls --add --deny-principal User:* --deny-host 127.0.0.9 --operation Write --topic orders
 acls --add --allow-principal User:ops --operation All --cluster
 """
@@ -66,6 +66,8 @@ def copy(description: str, server: servers.Server, flags: str = "") -> None:
 def there_and_back(apache: servers.Server, ours: servers.Server) -> None:
     for line in BY_HAND.splitlines():
         kavka(apache, line)
+    star = "acls: [{allow: User:ops, group: a*, pattern: literal, operations: read}]"
+    kavka(apache, "apply - --execute", star)
     first = kavka(apache, "export")
     for part in (
         '"007":',

@@ -1,8 +1,7 @@
 //! The rules that relate several keys to each other (Kafka's `KafkaConfig.validateValues`).
 
 use super::listeners::LISTENER_LIMITS;
-use super::topic_guards::check_entries;
-use super::topic_guards::protected_topics::PROTECTED_TOPICS;
+use super::topic_guards::check_spelling;
 use super::topic_guards::topic_rules::{NAME_PATTERN, check_rule};
 use super::{ConfigError, KafkaConfig, ListenerSettings, group_config};
 
@@ -21,8 +20,8 @@ macro_rules! require {
 impl KafkaConfig {
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         self.check_topic_defaults()?;
-        if let Some(list) = self.file_properties().get(PROTECTED_TOPICS) {
-            check_entries(PROTECTED_TOPICS, list)?;
+        for (key, text) in self.file_properties() {
+            check_spelling(key, text, "")?;
         }
         if let Some(pattern) = self.file_properties().get(NAME_PATTERN) {
             check_rule(NAME_PATTERN, pattern)?;

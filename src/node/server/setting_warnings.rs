@@ -1,5 +1,5 @@
-//! Keeps the warnings about settings up to date while stored configs and the active controller change. Each
-//! is logged when it begins, and `kavka status` shows it until it ends.
+//! Keeps the warnings about settings up to date while stored configs, ACLs and the active controller change.
+//! Each is logged when it begins, and `kavka status` shows it until it ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::sasl;
+use super::{cluster_checks, sasl};
 use kavka_api::Broker;
 use kavka_client::{ClientError, ControllerChannel};
 use kavka_concepts::ConfigResourceType;
@@ -29,7 +29,7 @@ const WARNINGS_MAX: usize = 100;
 
 /// It must be installed after the publisher that updates the configuration. Its task ends when it is dropped.
 pub(super) struct SettingWarnings {
-    /// It announces each change of configs, and counts those that can change a comparison with the
+    /// It announces each change of configs or ACLs, and counts those that can change a comparison with the
     /// controller.
     changes: watch::Sender<u64>,
 }
@@ -57,7 +57,13 @@ impl MetadataPublisher for SettingWarnings {
                 .iter()
                 .any(|it| it.resource_type == ConfigResourceType::Broker);
         let has_other_brokers = delta.previous().cluster.brokers.len() != image.cluster.brokers.len();
-        if must_compare || has_other_brokers || !changed.is_empty() {
+        let has_other_acls = delta.previous().acls.by_id.is_empty() != image.acls.by_id.is_empty();
+        if must_compare
+            || has_other_brokers
+            || has_other_acls
+            || !changed.is_empty()
+            || delta.previous().acls != image.acls
+        {
             self.changes
                 .send_modify(|count| *count += u64::from(must_compare));
         }
@@ -73,6 +79,7 @@ async fn run(
     let mut standing = BTreeMap::<String, Cause>::new();
     let (mut of_roles, mut compared_at) = (Vec::new(), None);
     let (mut of_resources, mut must_ask_again) = (Vec::new(), false);
+    let (mut of_stored_acls, mut judged_acls) = (BTreeSet::new(), None);
     while must_ask_again || changes.changed().await.is_ok() {
         let Ok(has_changed_meanwhile) = changes.has_changed() else {
             return;
@@ -81,6 +88,10 @@ async fn run(
         if config.is_broker() && (has_changed_meanwhile || !must_ask_again) {
             of_resources = of_topics_and_groups(&config, &metadata.image());
         }
+        if config.is_broker() && judged_acls.as_ref() != Some(&metadata.image().acls) {
+            let image = metadata.image();
+            (of_stored_acls, judged_acls) = (of_acls(&image), Some(image.acls.clone()));
+        }
         if compared_at != Some(count)
             && let Ok(warnings) = compare_with_controller(&config, &channel).await
         {
@@ -88,6 +99,10 @@ async fn run(
         }
         must_ask_again = compared_at != Some(count);
         let mut warnings = of_roles.clone();
+        warnings.extend(cluster_checks::unenforced_acls(
+            &config,
+            !metadata.load().acls.by_id.is_empty(),
+        ));
         warnings.extend(sasl::warnings_of_stored_settings(current.file(), &config));
         if config.is_broker() {
             warnings.extend(retention_of_brokers::warnings(
@@ -98,6 +113,7 @@ async fn run(
         }
         warnings.extend_from_slice(&of_resources);
         warnings.extend(stored::of_node(current.file(), &config));
+        warnings.extend(of_stored_acls.iter().cloned());
         if warnings.len() > WARNINGS_MAX {
             warnings.truncate(WARNINGS_MAX);
             warnings.push(format!(
@@ -142,6 +158,21 @@ async fn compare_with_controller(
         .filter(|it| it.config_source != ConfigSource::DefaultConfig as i8)
         .filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string())));
     Ok(roles::compared(config, &set.collect()))
+}
+
+/// The ACLs that differ only in their operations share a warning.
+fn of_acls(image: &MetadataImage) -> BTreeSet<String> {
+    let mut warnings = BTreeSet::new();
+    for acl in image.acls.by_id.values() {
+        warnings.extend(acl.mistakes().map(|mistake| {
+            let (principal, name) = (&acl.principal, &acl.resource_name);
+            format!("The ACL of {principal:?} on {name:?} does not do what it seems to. {mistake}")
+        }));
+        if warnings.len() > WARNINGS_MAX {
+            break;
+        }
+    }
+    warnings
 }
 
 /// There is one warning for each key, however many topics or groups set it.

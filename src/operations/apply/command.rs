@@ -13,10 +13,12 @@ use crate::executor::{Passwords, execute, refused_topics};
 use crate::files::values::Scope;
 use crate::files::{Files, writer};
 use crate::plan::{Change, Plan, Wishes, plan, report};
+use crate::stakes::stakes;
 use crate::survey::{Found, survey};
 use kavka_cluster_client::admin::configs::ConfigChange;
 use kavka_cluster_client::{Cluster, Properties};
 use kavka_concepts::ConfigResource;
+use kavka_config::topic_guards::spelling::{Names, check_entry};
 use kavka_copying::sentences::{naming, some_of};
 use kavka_io::escapes::with_escapes;
 use kavka_protocol::ErrorCode;
@@ -89,6 +91,12 @@ fn apply_flags(command: Command) -> Command {
             "delete-records",
             "Allows changes that delete records, such as a shorter retention.",
         ),
+        value(
+            "confirm-topics",
+            "TOPIC,...",
+            "Allows deleting or growing these topics, although they hold state or are in use.",
+        )
+        .value_delimiter(','),
         switch("reset-passwords", "Also sets the passwords of users who exist."),
         switch(
             "accept-risky-acls",
@@ -105,6 +113,7 @@ fn apply_flags(command: Command) -> Command {
 async fn export(call: &Call) -> ToolResult {
     let (prefixes, only) = (call.flags.texts("prefix"), call.flags.texts("only"));
     let mut owns = Vec::from_iter(prefixes.iter().map(|it| format!("{}*", it.trim_end_matches('*'))));
+    check_entries("prefix", &owns, Names::Free)?;
     owns.extend(prefixes.is_empty().then(|| EVERYTHING.to_owned()));
     let mut sections = Section::ALL.to_vec();
     sections.retain(|section| match only {
@@ -159,6 +168,15 @@ async fn export(call: &Call) -> ToolResult {
     Ok(())
 }
 
+fn check_entries(flag: &str, entries: &[String], names: Names) -> ToolResult {
+    for entry in entries {
+        if let Err(mistake) = check_entry(entry, names) {
+            fail!("In --{flag}, {entry:?} is refused. {mistake}.");
+        }
+    }
+    Ok(())
+}
+
 fn read_files(call: &Call) -> ToolResult<Files> {
     let mut files = Files::default();
     for path in call.flags.texts("files") {
@@ -192,10 +210,13 @@ async fn apply(call: &Call) -> ToolResult {
         fail!("--prune removes only what the files own. Add a line such as `owns: [shop-*]`.");
     }
     let mut found = survey(&cluster, &files.wanted).await?;
+    refuse_new_misspellings(&files, &found)?;
     refuse_configs(&cluster, &files, &found).await?;
     if !call.flags.has("check") {
         found.ask_each_broker(&cluster).await;
-        found.refused_topics = refused_topics(&cluster, &plan(&files.wanted, &found, &wishes)).await;
+        let draft = plan(&files.wanted, &found, &wishes);
+        found.refused_topics = refused_topics(&cluster, &draft).await;
+        found.stakes = stakes(&cluster, &found, &draft).await?;
     }
     let plan = plan(&files.wanted, &found, &wishes);
     match call.out.is_json() {
@@ -245,6 +266,18 @@ async fn apply(call: &Call) -> ToolResult {
             "The files cannot be applied in full, for {} above.",
             counted(count, "reason")
         ),
+    }
+}
+
+fn refuse_new_misspellings(files: &Files, found: &Found) -> ToolResult {
+    let (wanted, state) = (&files.wanted, &found.state);
+    let acls = files.misspelled_acls.iter();
+    let acls = acls.filter(|(it, _)| wanted.acls.contains(it) && !state.acls.contains(it));
+    let quotas = files.misspelled_quotas.iter();
+    let quotas = quotas.filter(|(it, _)| wanted.quotas.contains_key(it) && !state.quotas.contains_key(it));
+    match acls.map(|it| &it.1).chain(quotas.map(|it| &it.1)).next() {
+        Some(message) => fail!("{message}"),
+        None => Ok(()),
     }
 }
 
@@ -299,7 +332,10 @@ fn wishes(call: &Call, properties: &Properties) -> ToolResult<Wishes> {
         .flags
         .text("acting-user")?
         .map(|name| name.trim_start_matches("User:").to_owned());
+    let confirmed_topics = call.flags.texts("confirm-topics").to_vec();
+    check_entries("confirm-topics", &confirmed_topics, Names::Topics)?;
     Ok(Wishes {
+        confirmed_topics,
         prunes: call.flags.has("prune"),
         resets_passwords: call.flags.has("reset-passwords"),
         accepts_risky_acls: call.flags.has("accept-risky-acls"),
@@ -328,6 +364,7 @@ async fn carry_out(
     loop {
         let mut found = survey(cluster, &files.wanted).await?;
         found.refused_topics.clone_from(&before.refused_topics);
+        found.stakes.clone_from(&before.stakes);
         let rest = plan(&files.wanted, &found, &wishes);
         let mut left = report::steps(&rest);
         // A client may have created a topic meanwhile, with other numbers.

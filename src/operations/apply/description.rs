@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use kavka_cluster_client::admin::configs::{
     FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, LOG_DIR_RATE,
 };
-use kavka_cluster_client::internal_retention::is_needed_by_cluster;
+use kavka_concepts::OwnTopic;
 use kavka_concepts::client_quotas::{CLIENT_ID, ClientQuotaEntity, USER};
 use kavka_concepts::maintenance::MAINTENANCE_BROKERS;
 use kavka_concepts::self_healing::JOURNAL;
@@ -125,14 +125,20 @@ impl Description {
         self.claims_on(section).next().is_some()
     }
 
-    /// The longest entry by which the files own `name`.
+    /// The longest entry by which the files own `name`. An exception holds in all documents, unless another
+    /// one owns it or a part of it, as the other team's file does.
     pub fn owning_entry(&self, section: Section, name: &str) -> Option<&str> {
         let claims = self.claims_on(section);
         let claims = claims.filter(|claim| !claim.except.iter().any(|entry| covers(entry, name)));
         let entries = claims.flat_map(|claim| &claim.owns).map(String::as_str);
         entries
             .filter(|entry| covers(entry, name))
+            .filter(|entry| self.exceptions().all(|it| !covers(it, name) || covers(it, entry)))
             .max_by_key(|entry| entry.trim_end_matches('*').len())
+    }
+
+    pub fn exceptions(&self) -> impl Iterator<Item = &String> {
+        self.claims.iter().flat_map(|claim| &claim.except)
     }
 
     pub fn owns(&self, section: Section, name: &str) -> bool {
@@ -142,7 +148,7 @@ impl Description {
 
 /// True for a topic that the nodes or the registry create with settings of their own.
 pub(crate) fn is_internal(topic: &str) -> bool {
-    topic.starts_with("__") || is_needed_by_cluster(topic)
+    topic.starts_with("__") || OwnTopic::of(topic, []).is_some()
 }
 
 pub(crate) fn is_on(acl: &AccessControlEntry, kind: ResourceType) -> bool {

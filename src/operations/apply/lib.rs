@@ -6,6 +6,7 @@
 //! files/        reads descriptions from YAML, and writes them (pure)
 //! survey        reads the description of a cluster
 //! plan/         the steps from one description to another (pure)
+//! stakes        asks whether the topics that a plan deletes or grows have records or clients
 //! executor      sends the steps in batches
 //! ```
 //!
@@ -17,6 +18,7 @@ mod description;
 mod executor;
 mod files;
 mod plan;
+mod stakes;
 mod survey;
 
 pub const TOOLS: &[kavka_shell::Tool] = &[command::EXPORT, command::APPLY];

@@ -13,16 +13,17 @@ use crate::description::{
 };
 use crate::files::values::Scope;
 use crate::plan::losses::Inherited;
+use crate::stakes::Stakes;
 use kavka_cluster_client::admin::acls::ALL_ACLS;
 use kavka_cluster_client::admin::configs::ConfigEntry;
 use kavka_cluster_client::admin::quotas::QuotaMatch;
 use kavka_cluster_client::{Cluster, ClusterError, Partition, Route, overlapped};
 use kavka_concepts::client_quotas::{CLIENT_ID, IP, USER};
 use kavka_concepts::node_report::PROBE_ENDING;
-use kavka_concepts::{ConfigResource, TopicPartition};
+use kavka_concepts::{ConfigResource, OwnTopic, TopicPartition};
 use kavka_config::describe::ConfigSource;
 use kavka_copying::acls::guards::may_allow_everyone;
-use kavka_copying::configs::{TOPICS_AT_ONCE, Values, is_marked};
+use kavka_copying::configs::{POLICY, TOPICS_AT_ONCE, Values, is_marked};
 use kavka_copying::sentences::some_of;
 use kavka_protocol::ErrorCode;
 use kavka_security::acl::{ResourceType, codes};
@@ -46,6 +47,11 @@ pub(crate) struct Found {
     pub known_keys: BTreeSet<(Scope, String)>,
     /// The missing topics that the cluster would refuse, each with the cause.
     pub refused_topics: BTreeMap<String, String>,
+    /// The topics that the files neither list nor own, and that were not read for that reason.
+    pub other_topics: BTreeSet<String>,
+    /// The ids of the groups, if some topic may be one of Kafka Streams.
+    pub groups: BTreeSet<String>,
+    pub stakes: Stakes,
     pub lacks_authorizer: bool,
     /// True if a resource without ACLs may be open to all.
     pub may_allow_everyone: bool,
@@ -111,6 +117,13 @@ async fn prefer_newest_broker(cluster: &Cluster) -> Result<(), ClusterError> {
     Ok(())
 }
 
+/// Kafka Streams sets both on each topic that it creates, whatever the defaults are.
+pub(crate) fn has_configs_of_streams(topic: &Topic) -> bool {
+    [POLICY, "message.timestamp.type"]
+        .iter()
+        .all(|key| topic.configs.contains_key(*key))
+}
+
 fn unreadable(what: &str, error: &ClusterError) -> ToolError {
     let advice = match error.code() {
         ErrorCode::ClusterAuthorizationFailed | ErrorCode::UnsupportedVersion => {
@@ -125,7 +138,16 @@ fn unreadable(what: &str, error: &ClusterError) -> ToolError {
 impl Found {
     /// Unlike the function of this name, it also knows a registry's topic that is not named `_schemas`.
     pub fn is_internal(&self, topic: &str) -> bool {
-        is_internal(topic) || self.registry_topics.iter().any(|name| name == topic)
+        is_internal(topic) || OwnTopic::of(topic, &self.registry_topics).is_some()
+    }
+
+    /// Kafka Streams has its application's id as its group, and puts that id and a dash before the names of
+    /// the topics that it creates.
+    pub fn is_of_streams(&self, topic: &str) -> bool {
+        self.state.topics.get(topic).is_some_and(has_configs_of_streams)
+            && topic
+                .match_indices('-')
+                .any(|(end, _)| self.groups.contains(&topic[..end]))
     }
 
     /// True if the cluster shows that it takes a config which Kafka 4.4 would refuse.
@@ -190,7 +212,8 @@ impl Found {
         let is_needed =
             |name: &str| needs_all || wanted.topics.contains_key(name) || wanted.owns(Section::Topics, name);
         let mut topics = cluster.metadata(None).await?.topics;
-        topics.retain(|name, _| is_needed(name));
+        let others = topics.extract_if(.., |name, _| !is_needed(name));
+        self.other_topics = others.map(|(name, _)| name).collect();
         let owned = wanted
             .claims_on(Section::Topics)
             .flat_map(|claim| claim.owns.iter().cloned());
@@ -252,6 +275,14 @@ impl Found {
             }
         }
         self.inherited = vec![inherited];
+        let mut read = self.state.topics.iter();
+        if read.any(|(name, topic)| !wanted.topics.contains_key(name) && has_configs_of_streams(topic)) {
+            let groups = cluster
+                .list_groups()
+                .await
+                .map_err(|error| unreadable("groups", &error))?;
+            self.groups = groups.into_iter().map(|it| it.group_id).collect();
+        }
         Ok(())
     }
 

@@ -10,6 +10,7 @@ use tokio::runtime::Handle;
 
 use super::{Backup, Recording};
 use kavka_cluster_client::{ClientSettings, Cluster, Properties};
+use kavka_copying::BACKUP_CLIENT_ID;
 use kavka_copying::command_line::{accept_gaps_flag, await_signal, keep_freed_memory, patterns, printer};
 use kavka_copying::completeness::OnLoss;
 use kavka_copying::schemas::listing::{HIDDEN_SUBJECTS, has_login};
@@ -304,7 +305,7 @@ pub async fn connect(call: &Call) -> ToolResult<(Cluster, Option<RegistryClient>
         .map(|url| RegistryClient::from_properties(&url, &properties))
         .transpose();
     let registry = registry.map_err(|error| ToolError::Failed(error.to_string()))?;
-    properties.set_if_absent("client.id", "kavka-backup");
+    properties.set_if_absent("client.id", BACKUP_CLIENT_ID);
     call.cluster_with(&properties)?.make_first_contact().await?;
     Ok((Cluster::new(ClientSettings::new(&properties)?), registry))
 }

@@ -20,14 +20,11 @@ pub fn accept_gaps_flag() -> Arg {
     )
 }
 
-/// Reads a flag that takes patterns, and warns of those that are probably not meant as they are read.
 pub fn patterns(call: &Call, flag: &str) -> ToolResult<Patterns> {
-    let key = format!("--{flag}");
-    let patterns = Patterns::new(&key, &call.flags.texts(flag).join(","))?;
-    for warning in patterns.warnings(&key) {
-        call.out.warn(&warning);
-    }
-    Ok(patterns)
+    Ok(Patterns::new(
+        &format!("--{flag}"),
+        &call.flags.texts(flag).join(","),
+    )?)
 }
 
 impl From<CopyError> for ToolError {

@@ -56,6 +56,10 @@ pub mod upstream;
 
 pub use error::{At, CopyError, CopyResult};
 
+/// The client ids of the commands, unless their settings have another.
+pub const MIRROR_CLIENT_ID: &str = "kavka-mirror";
+pub const BACKUP_CLIENT_ID: &str = "kavka-backup";
+
 /// So many topics, partitions or groups are worked on side by side where each needs a request of its own.
 pub const SIDE_BY_SIDE: usize = 8;
 

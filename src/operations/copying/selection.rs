@@ -1,4 +1,4 @@
-//! Chooses topics and groups by names and patterns, and warns of patterns that look like mistakes. Pure.
+//! Chooses topics and groups by names and patterns. Pure.
 
 use std::collections::BTreeSet;
 
@@ -6,9 +6,9 @@ use regex::Regex;
 
 use crate::schemas::finding::SCHEMAS_TOPIC;
 use kavka_cluster_client::Properties;
-use kavka_cluster_client::mirror_state::STATE_TOPIC;
+use kavka_concepts::OwnTopic;
 use kavka_config::ConfigError;
-use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
+use kavka_config::topic_guards::spelling::{Misspelling, Names, check_expression};
 
 /// The topics that brokers and their vendors keep for themselves begin like this.
 const INTERNAL_PREFIXES: [&str; 4] = ["__", "_confluent-", "_confluent_", "_redpanda."];
@@ -34,7 +34,7 @@ struct Choice {
 }
 
 impl Patterns {
-    /// `key` names the setting or the flag in an error.
+    /// `key` is the setting or the flag. The patterns are for topics, unless it speaks of groups.
     pub fn new(key: &str, list: &str) -> Result<Self, ConfigError> {
         // The comma of a count, as in `a{1,3}`, parts nothing.
         let mut is_in_count = false;
@@ -45,15 +45,24 @@ impl Patterns {
         let texts = parts
             .map(|part| part.trim().trim_matches(['"', '\'']))
             .filter(|text| !text.is_empty());
+        let names = if key.contains("groups") {
+            Names::Free
+        } else {
+            Names::Topics
+        };
+        let texts = texts.map(|text| match check_expression(text, names) {
+            Ok(()) => Ok(text),
+            Err(Misspelling::Several) => Err(ConfigError::invalid(key, text, "Put commas between patterns")),
+            Err(mistake) => Err(ConfigError::invalid(key, text, mistake)),
+        });
+        let texts = texts.collect::<Result<Vec<_>, _>>()?.into_iter();
         let compile = |text: &str| {
             // The names of topics are ASCII, and the program has no tables for these classes beyond that.
             let expression = text.replace(r"\d", "[0-9]").replace(r"\w", "[0-9A-Za-z_]");
             match Regex::new(&format!("^(?s:{expression})$")) {
                 Ok(regex) => Ok((text.to_owned(), regex)),
                 Err(_) => {
-                    let meant = respelled(text).unwrap_or_else(|| ".*".to_owned());
-                    let expected =
-                        format!("expected a name or a regular expression, such as orders.* or {meant}");
+                    let expected = "expected a name or a regular expression, such as orders.*";
                     Err(ConfigError::invalid(key, text, expected))
                 }
             }
@@ -63,14 +72,6 @@ impl Patterns {
             names: names.into_iter().map(str::to_owned).collect(),
             expressions: expressions.into_iter().map(compile).collect::<Result<_, _>>()?,
         })
-    }
-
-    /// Names the entries that are probably not meant as they are read. `key` is the setting or the flag.
-    pub fn warnings(&self, key: &str) -> Vec<String> {
-        self.expressions
-            .iter()
-            .filter_map(|(text, _)| of_pattern(key, text))
-            .collect()
     }
 
     pub fn matches(&self, name: &str) -> bool {
@@ -117,9 +118,10 @@ impl Choice {
     }
 }
 
-/// Such a topic is never copied or restored.
+/// Such a topic is never copied or restored. A registry's topic of another name is copied like any other,
+/// since that may be the only copy of its schemas.
 pub fn is_reserved(name: &str) -> bool {
-    is_internal(name) || [STATE_TOPIC, SCHEMAS_TOPIC, REMOTE_LOG_METADATA_TOPIC].contains(&name)
+    OwnTopic::of(name, []).is_some()
 }
 
 impl Selection {
@@ -129,17 +131,6 @@ impl Selection {
             topics: Choice::new(properties, "topics")?,
             groups: Choice::new(properties, "groups")?,
         })
-    }
-
-    /// Names the patterns that are probably not meant as they are read.
-    pub fn warnings(&self) -> Vec<String> {
-        [
-            self.topics.included.warnings("topics"),
-            self.topics.excluded.warnings("topics.exclude"),
-            self.groups.included.warnings("groups"),
-            self.groups.excluded.warnings("groups.exclude"),
-        ]
-        .concat()
     }
 
     /// True if topics are only left out, and not chosen by name.
@@ -187,69 +178,4 @@ impl Selection {
 
 fn is_name_letter(letter: char) -> bool {
     letter.is_alphanumeric() || "._-".contains(letter)
-}
-
-/// The regular expression for a pattern that looks like a shell's, such as `orders.*` for `orders*`.
-fn respelled(pattern: &str) -> Option<String> {
-    let (mut meant, mut last) = (String::new(), None);
-    for letter in pattern.chars() {
-        // Behind a dot, a class or a group, these signs are meant as in a regular expression.
-        let follows_name = last.is_none_or(|it| it == '?' || (it != '.' && is_name_letter(it)));
-        match letter {
-            '*' if follows_name => meant.push_str(".*"),
-            '?' if follows_name => meant.push('.'),
-            '\\' => return None,
-            letter => meant.push(letter),
-        }
-        last = Some(letter);
-    }
-    (meant != pattern).then_some(meant)
-}
-
-/// The warning about one entry of a list of patterns. `key` names the setting or the flag.
-fn of_pattern(key: &str, pattern: &str) -> Option<String> {
-    // The name of a group may hold any character.
-    let is_of_topics = !key.contains("groups");
-    let advice =
-        if pattern.contains(" #") || pattern.contains("\t#") || (is_of_topics && pattern.contains('#')) {
-            "includes the comment. Put that on a line of its own".to_owned()
-        } else if pattern.contains([' ', '\t', ';']) && (is_of_topics || pattern.contains('*')) {
-            "is one pattern. Put commas between several".to_owned()
-        } else if pattern.starts_with('!') {
-            "leaves nothing out, because ! has no special meaning here".to_owned()
-        } else {
-            format!(
-                "is a regular expression, in which * and ? apply only to the character before them. \
-             For what it would match in a shell, write '{}'",
-                respelled(pattern)?
-            )
-        };
-    Some(format!("In {key}, '{pattern}' {advice}."))
-}
-
-#[cfg(test)]
-mod selection_test {
-    use super::*;
-
-    #[test]
-    fn pattern_of_a_shell_gets_its_right_spelling() {
-        for (pattern, expected) in [
-            ("orders*", "write 'orders.*'"),
-            ("a.*-eu-??", "write 'a.*-eu-..'"),
-            ("a*|b*", "write 'a.*|b.*'"),
-            ("pii.* # stays", "comment"),
-            ("a b", "commas"),
-            ("!a", "leaves nothing out"),
-        ] {
-            assert!(
-                of_pattern("topics", pattern).unwrap().contains(expected),
-                "{pattern}"
-            );
-        }
-        for pattern in [
-            "a", ".*", "a.*?", "a[0-9]*", r"a\d*", "a(-eu)?", "(?i)a", "my group",
-        ] {
-            assert_eq!(of_pattern("groups", pattern), None);
-        }
-    }
 }

@@ -149,7 +149,7 @@ fn settings(call: &Call) -> ToolResult<Settings> {
     // A pipe can be read only once.
     let bytes = path.is_file().then(|| std::fs::read(path).unwrap_or_default());
     let text = kavka_config::properties::decode(&bytes.unwrap_or_default()).ok();
-    for warning in mistakes::of_lines(&text.unwrap_or_default())
+    for warning in mistakes::of_lines(&text.unwrap_or_default())?
         .into_iter()
         .chain(settings.warnings())
     {

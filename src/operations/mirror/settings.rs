@@ -9,6 +9,7 @@ use kavka_cluster_client::{ClientSettings, Properties};
 use kavka_concepts::copy_append::MARK_KEY;
 use kavka_config::ConfigError;
 use kavka_config::providers::{self, ConfigProviders};
+use kavka_copying::MIRROR_CLIENT_ID;
 use kavka_copying::completeness::OnLoss;
 use kavka_copying::selection::{Patterns, Selection};
 use kavka_shell::units::parse_bytes;
@@ -69,7 +70,7 @@ impl Side {
         if properties.text("bootstrap.servers").is_none() {
             return Err(ConfigError::rule(format!("{side}.bootstrap.servers is missing.")));
         }
-        properties.set_if_absent("client.id", "kavka-mirror");
+        properties.set_if_absent("client.id", MIRROR_CLIENT_ID);
         properties.set_if_absent("default.api.timeout.ms", 30_000);
         let mut client = ClientSettings::new(&properties)
             .map_err(|error| ConfigError::rule(format!("In the settings of the {side}: {error}")))?;
@@ -142,10 +143,9 @@ impl Settings {
         })
     }
 
-    /// Names what the file has that is not used, or is probably not meant as it is read.
+    /// Names what the file has that is not used.
     pub(crate) fn warnings(&self) -> Vec<String> {
         [
-            self.selection.warnings(),
             mistakes::of_side(&self.source),
             mistakes::of_side(&self.destination),
         ]
@@ -232,6 +232,9 @@ mod settings_test {
     fn mistakes_are_named() {
         for (line, expected) in [
             ("topic=a", "Is topics meant?"),
+            ("topics.exclude=a,pii-*", "Write 'pii-.*'"),
+            ("groups=*", "Write '.*'"),
+            ("topics=a b", "Put commas between"),
             ("+MIIEvQ=", "One line of the file is"),
             ("topics=*-eu", "or .*-eu"),
             ("clusters=a,b", "MirrorMaker 2"),

@@ -356,34 +356,24 @@ fn subject_that_is_deleted_with_its_acl_is_named_and_stays() {
 fn each_command_names_input_that_it_takes_otherwise() {
     let (source, node, backup) = (Node::start(&[]), Node::start(&[]), Folder::new());
     create_topics(&source, "orders");
-    let settings =
-        "topics=a\ntopics=orders*\ntopics.exclude=c*\nsource.topics.blacklist=b\nreplication.factor=-1";
+    let settings = "topics=a\ntopics=orders.*\nsource.topics.blacklist=b\nreplication.factor=-1";
     let mirror = MirrorFile::new(&source, &node, settings);
-    let warnings = [
-        "write 'orders.*'",
-        "write 'c.*'",
-        "more than once",
-        "not use source.topics.blacklist",
-    ];
+    let warnings = ["more than once", "not use source.topics.blacklist"];
     assert!(!mirror.expect("check", 0, &warnings).contains(" 0 replicas"));
-    mirror.expect(
-        "verify --topics a* --accept-gaps b*",
-        1,
-        &["write 'a.*'", "write 'b.*'"],
-    );
-    let line = "backup run --once --exclude-topics a* --accept-gaps b* --topics orders* --groups c*";
-    let warnings = ["write 'a.*'", "write 'b.*'", "write 'orders.*'", "write 'c.*'"];
-    backup.expect(&source, line, 0, &warnings);
+    let advice = ["Write 'pii-.*'"];
+    MirrorFile::new(&source, &node, "topics.exclude=pii-*").expect("check", 1, &advice);
+    for flag in ["topics", "accept-gaps"] {
+        mirror.expect(&format!("verify --{flag} pii-*"), 1, &advice);
+    }
+    for flag in ["topics", "exclude-topics", "groups", "accept-gaps"] {
+        backup.expect(&source, &format!("backup run --once --{flag} pii-*"), 1, &advice);
+    }
+    backup.expect(&source, "backup run --once", 0, &[]);
     let variables = source.data().with_file_name("store.env");
     std::fs::write(&variables, "AWS_REGION=a").unwrap();
     let line = format!("backup list --store-config {}", variables.display());
     backup.expect(None, &line, 0, &["are not used: AWS_REGION"]);
-    backup.expect(
-        &node,
-        "restore --dry-run --exclude-groups a*",
-        0,
-        &["write 'a.*'"],
-    );
+    backup.expect(&node, "restore --dry-run --exclude-groups pii-*", 1, &advice);
 }
 
 #[test]

@@ -12,12 +12,13 @@ use kafka_protocol::protocol::StrBytes;
 use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
 use kavka_protocol::ApiKey;
 
+use crate::diagnosis::Operator;
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, wait_until};
 use crate::support::ports::Port;
 use crate::support::tool::RunningTool;
-use crate::support::{front, tool};
+use crate::support::{front, tool, topic};
 
 const AUTHORIZER: [(&str, &str); 2] = [
     ("authorizer.class.name", STANDARD_AUTHORIZER),
@@ -90,12 +91,17 @@ fn plan_is_carried_out_and_drift_is_found() {
         0,
         "",
     );
+    // Kafka Streams leaves such a topic and its group behind when it stops.
+    let of_streams = "--config cleanup.policy=compact --config message.timestamp.type=CreateTime";
     expect(
         address,
-        "topics --create --topic shop-app-counts-changelog",
+        &format!("topics --create --topic shop-app-counts-changelog {of_streams}"),
         0,
         "",
     );
+    apply("--check", 2, "- topic shop-app-counts-changelog");
+    let commit = "--reset-offsets --group shop-app --topic shop-orders --to-earliest --execute";
+    expect(address, &format!("consumer-groups {commit}"), 0, "");
     expect(address, "topics --create --topic 007", 0, "");
     apply("--check", 0, "No drift");
     let exported = export(address);
@@ -180,6 +186,125 @@ fn plan_is_carried_out_and_drift_is_found() {
         expect(address, &format!("apply {file} --execute{prune}"), code, words);
     }
     assert!(!export(address).contains("new:"));
+}
+
+#[test]
+fn misspelled_guard_is_refused_unless_it_is_stored_and_then_status_names_it() {
+    let node = Node::start(&AUTHORIZER);
+    let run = |line: &str, code, words: &str| expect(node.address(), line, code, words);
+    let apply = |text: &str, code, words: &str| {
+        run(
+            &format!("apply {} --execute", saved(&node, "guards.yaml", text)),
+            code,
+            words,
+        )
+    };
+    let deny = |fields: &str| format!("acls: [{{operations: all, deny: {fields}}}]");
+    for (text, words) in [
+        (
+            deny("User:*, topic: cards-.*"),
+            "guards.yaml:1: \"cards-.*\" is refused",
+        ),
+        (deny("User:*, group: ^cards-.+"), "Write 'cards-*'"),
+        (deny("user:a, topic: a"), "in just this spelling"),
+        (deny("User:ext-*, topic: a"), "is no pattern"),
+        (deny("'User:a,User:b', topic: a"), "one principal"),
+        (
+            deny("User:a, topic: a, host: db.example"),
+            "Names are not resolved",
+        ),
+        (
+            "applications: {a: {produce: shop-.*}}".to_owned(),
+            "Write 'shop-*'",
+        ),
+        (
+            "quotas: [{user: ext-*, producer_byte_rate: 1}]".to_owned(),
+            "takes one name",
+        ),
+        (
+            "defaults: {kavka.protected.topics: shop-.*}".to_owned(),
+            "Write 'shop-*'",
+        ),
+        (
+            "defaults: {kavka.schema.check.values.id: shop-.*}".to_owned(),
+            "Write 'shop-*'",
+        ),
+        (
+            "defaults: {kavka.topic.name.pattern: shop-*}".to_owned(),
+            "Write 'shop-.*'",
+        ),
+    ] {
+        apply(&text, 1, words);
+    }
+    run("export --prefix shop-.*", 1, "Write 'shop-*'");
+    run("clients --topic shop-.*", 1, "Write 'shop-*'");
+    apply(&deny("User:a, topic: com.example.*"), 0, "Made 1 change");
+    apply(
+        "defaults: {kavka.protected.topics: com.example.*}",
+        0,
+        "Made 1 change",
+    );
+
+    let flags = "--add --deny-principal User:a --topic cards-. --resource-pattern-type prefixed";
+    run(&format!("kafka-acls.sh {flags}"), 0, "");
+    Operator::at(&node).sees("setting", "\"cards-.\" does not do what it seems to");
+    apply(
+        &(export(node.address()) + "---\ntopics: {new: {}}"),
+        0,
+        "Made 1 change",
+    );
+}
+
+#[test]
+fn topic_with_state_or_clients_is_pruned_or_grown_only_if_it_is_confirmed() {
+    let node = Node::start(&[("log.cleanup.policy", "compact")]);
+    let run = |line: &str, code, words: &str| expect(node.address(), line, code, words);
+    let apply = |text: &str, flags: &str, code, words: &str| {
+        run(
+            &format!("apply {} --execute {flags}", saved(&node, "topics.yaml", text)),
+            code,
+            words,
+        )
+    };
+    let mut client = Client::connect(node.address());
+    for name in ["state", "empty"] {
+        topic::create(&mut client, name, 1, &[]);
+    }
+    for name in ["used", "left-changelog"] {
+        topic::create(&mut client, name, 1, &[("cleanup.policy", "delete")]);
+    }
+    topic::produce(&mut client, "used", 0, topic::batch(None, &["x".to_owned()])).unwrap();
+    for name in ["state", "left-changelog"] {
+        let line = format!("console-producer --topic {name} --reader-property parse.key=true");
+        assert_eq!(
+            tool::run_with_stdin(node.address(), &line, b"key\tvalue\n").code,
+            0
+        );
+    }
+
+    let grown = "topics: {state: &more {partitions: 2}, empty: *more, used: *more}";
+    assert!(apply(grown, "--delete-records", 1, "state is not grown").contains("Made 2 changes"));
+    apply(grown, "--confirm-topics state", 0, "Made 1 change");
+
+    let (none, prune) = ("owns: '*'\ntopics:", "--prune --delete-records");
+    let printed = apply(none, prune, 1, "state is not deleted, because it is compacted");
+    assert!(
+        printed.contains("used is not deleted") && printed.contains("writes it"),
+        "{printed}"
+    );
+    assert_eq!(run("topics --list --exclude-internal", 0, ""), "state\nused\n");
+    apply(
+        none,
+        "--prune --confirm-topics state,used",
+        1,
+        "Add --delete-records",
+    );
+    apply(
+        none,
+        &format!("{prune} --confirm-topics state,used"),
+        0,
+        "Made 2 changes",
+    );
 }
 
 #[test]
@@ -271,6 +396,11 @@ fn team_applies_its_own_topics_and_gets_no_partial_picture() {
     let own = as_team("export --prefix shop- --only topics", 0, "shop-orders:") + &more;
     apply(&own, "--execute --prune", 0, "Made 4 changes.");
     apply(&own, "--check", 0, "No drift in topics.");
+    // The team may not see the clients, so fresh records must pass for a writer.
+    let batch = topic::batch(None, &["x".to_owned()]);
+    topic::produce(&mut Client::connect(node.address()), "shop-0", 0, batch).unwrap();
+    let fewer = own.replace("  shop-0: {partitions: 6}\n", "");
+    apply(&fewer, "--prune", 1, "its writers cannot be seen");
 
     as_team("export --only topics", 1, "may not describe the topics *");
     as_team("export --prefix shop-", 1, "Cannot read the ACLs");

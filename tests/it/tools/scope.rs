@@ -216,6 +216,16 @@ fn change_that_would_pass_over_a_part_of_its_input_is_refused() {
             "--add --deny-principal user:ada --topic orders",
             "matches no client",
         ),
+        (
+            "acls",
+            "--add --allow-principal User:a,User:b --topic orders",
+            "one principal",
+        ),
+        (
+            "configs",
+            "--alter --user app-* --add-config producer_byte_rate=1000",
+            "is no pattern",
+        ),
     ] {
         let refusal = expect(&node, &format!("{name} {flags}"), 1);
         assert!(
@@ -229,6 +239,4 @@ fn change_that_would_pass_over_a_part_of_its_input_is_refused() {
         );
     }
     assert!(expect(&node, "topics --list stray", 0).contains("belongs to no flag"));
-    let useless = "acls --add --allow-principal user:ada --topic orders";
-    assert!(expect(&node, useless, 0).contains("matches no client"));
 }

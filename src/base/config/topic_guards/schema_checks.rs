@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::{check_entries, covers, entries_of, is_purged_by_streams};
+use super::{covers, entries_of, is_purged_by_streams};
 use crate::{ConfigError, KafkaConfig};
 
 /// Each key about the checks begins like this.
 pub const CHECK_PREFIX: &str = "kavka.schema.check.";
-const LISTS: [&str; 8] = [
+pub const CHECK_LISTS: [&str; 8] = [
     "kavka.schema.check.keys.count",
     "kavka.schema.check.keys.id",
     "kavka.schema.check.keys.full",
@@ -36,8 +36,8 @@ pub struct TopicChecks {
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct CheckLists {
-    /// The entries of each list, in the order of `LISTS`.
-    entries: [Vec<String>; LISTS.len()],
+    /// The entries of each list, in the order of `CHECK_LISTS`.
+    entries: [Vec<String>; CHECK_LISTS.len()],
     /// This is never checked, because no schema could be registered then.
     registry_topic: String,
 }
@@ -48,17 +48,15 @@ impl CheckLists {
             registry_topic: config.get("kavka.schema.registry.topic")?,
             ..Self::default()
         };
-        for (key, entries) in LISTS.into_iter().zip(&mut lists.entries) {
-            let list = config.original(key).unwrap_or_default();
-            check_entries(key, list)?;
-            *entries = entries_of(list);
+        for (key, entries) in CHECK_LISTS.into_iter().zip(&mut lists.entries) {
+            *entries = entries_of(config.original(key).unwrap_or_default());
         }
         Ok(lists)
     }
 
     /// The key and the entries of each list that has any.
     pub fn by_key(&self) -> BTreeMap<String, Vec<String>> {
-        let lists = LISTS
+        let lists = CHECK_LISTS
             .into_iter()
             .zip(&self.entries)
             .filter(|(_, it)| !it.is_empty());
@@ -100,13 +98,13 @@ impl CheckLists {
 
 /// Checks a stored key that begins with [`CHECK_PREFIX`]. A misspelled one is refused, because its writer
 /// would feel safe.
-pub fn check_list(key: &str, text: &str) -> Result<(), ConfigError> {
-    if !LISTS.contains(&key) {
-        let lists = LISTS.join(", ");
+pub fn check_list_key(key: &str) -> Result<(), ConfigError> {
+    if !CHECK_LISTS.contains(&key) {
+        let lists = CHECK_LISTS.join(", ");
         let message = format!("{key} is not one of the lists of checked topics, which are {lists}.");
         return Err(ConfigError::rule(message));
     }
-    check_entries(key, text)
+    Ok(())
 }
 
 #[cfg(test)]
@@ -153,7 +151,7 @@ mod schema_checks_test {
     #[test]
     fn list_that_would_check_nothing_is_refused() {
         assert!(KafkaConfig::development_with(&[("kavka.schema.check.values.full", "*.orders")]).is_err());
-        assert!(check_list("kavka.schema.check.value.full", "orders").is_err());
-        assert!(check_list("kavka.schema.check.values.full", "orders,a.*").is_ok());
+        assert!(check_list_key("kavka.schema.check.value.full").is_err());
+        assert!(check_list_key("kavka.schema.check.values.full").is_ok());
     }
 }

@@ -7,6 +7,8 @@ use super::is_same;
 use crate::definition::{ConfigDefinition, ConfigKey, topic_synonym};
 use crate::dynamic_config::{self, DYNAMIC_SECURITY_CONFIGS};
 use crate::support::{self, LISTENER_PREFIX};
+use crate::topic_guards::check_spelling;
+use crate::topic_guards::protected_topics::PROTECTED_TOPICS;
 use crate::{KafkaConfig, describe, providers};
 
 /// `now` is the configuration in force, and `file` that of the properties file alone.
@@ -44,6 +46,9 @@ fn remark_on_stored_key(
     // Such a class is a trouble of its own.
     if support::is_security_class(name, text) || file.original(name) == Some(text) {
         return None;
+    }
+    if let Err(error) = check_spelling(name, text, "") {
+        return Some(format!("{error}."));
     }
     let is_of_listener_in_file = file.listeners.iter().any(|endpoint| {
         name.starts_with(&format!(
@@ -96,7 +101,9 @@ fn overruled_in_file(file: &KafkaConfig, now: &KafkaConfig, name: &str, text: &s
     };
     // `kavka init` writes this into each file, and the stored value is the way to switch it.
     let is_switch = name == "kavka.self.healing";
-    if is_special || is_switch || describe::is_sensitive(name) || is_unchanged {
+    // A topic is protected if either list names it.
+    let adds_up = name == PROTECTED_TOPICS;
+    if is_special || is_switch || adds_up || describe::is_sensitive(name) || is_unchanged {
         return None;
     }
     let warning = format!("{name}={text} in the file is overruled by the stored {stored_name}={stored}.");

@@ -1,47 +1,63 @@
 //! Finds the parts of an ACL that cannot match what their author meant. Pure.
 //!
-//! Kafka stores an ACL even if it has these mistakes.
+//! kavka's own commands refuse these mistakes. A node stores such an ACL as Kafka does, because Kafka's tools
+//! and operators send it, and names it in `kavka status`.
 
 use core::net::IpAddr;
 
 use super::entry::{AccessControlEntry, ResourceType, WILDCARD};
 use super::host::{HostPattern, as_java_prints};
+use kavka_config::topic_guards::spelling::{Misspelling, Names, check_entry, entry_for, is_pattern};
 
 impl AccessControlEntry {
     /// Returns a sentence or two for each of the name, the principal and the host that has a mistake.
     pub fn mistakes(&self) -> impl Iterator<Item = String> {
-        let mistakes = [
-            self.mistake_in_name(),
-            in_principal(&self.principal),
-            in_host(&self.host),
-        ];
-        mistakes.into_iter().flatten()
+        self.mistake_in_name()
+            .into_iter()
+            .chain(self.mistakes_in_client())
+    }
+
+    /// Those of the principal and the host.
+    pub fn mistakes_in_client(&self) -> impl Iterator<Item = String> {
+        in_principal(&self.principal)
+            .into_iter()
+            .chain(in_host(&self.host))
+    }
+
+    /// Checks `entry` as a name, or a prefix with `*` after it, for this ACL's type of resource.
+    pub fn check_entry(&self, entry: &str) -> Result<(), Misspelling> {
+        let is_topic = self.resource_type == ResourceType::Topic as i8;
+        check_entry(entry, if is_topic { Names::Topics } else { Names::Free })
     }
 
     fn mistake_in_name(&self) -> Option<String> {
-        if self.is_wildcard() {
+        let name = &*self.resource_name;
+        let (kind, entry) = match self.is_literal() {
+            true => ("literal name", name.to_owned()),
+            false => ("prefix", format!("{name}*")),
+        };
+        let has_star = name.contains(WILDCARD);
+        if self.is_wildcard() || (!has_star && self.check_entry(&entry).is_ok()) {
             return None;
         }
-        let name = &*self.resource_name;
-        let is_topic = self.resource_type == ResourceType::Topic as i8;
-        let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
-        let Some(star) = name.find(WILDCARD) else {
-            let is_impossible = is_topic && !name.chars().all(is_legal);
-            return is_impossible
-                .then(|| format!("No topic can have the name {name:?}, so this ACL never matches."));
+        let meant = match has_star {
+            true if self.check_entry(name).is_ok() => Some(name.to_owned()),
+            true => entry_for(name),
+            false => entry_for(&entry).filter(|meant| *meant != entry),
         };
-        let advice = match star {
-            0 => "Only the literal name * stands for all.".to_owned(),
-            _ => format!("Use the pattern type prefixed with the name {:?}.", &name[..star]),
+        let advice = match meant.as_deref().map(|it| (it, it.strip_suffix(WILDCARD))) {
+            Some((WILDCARD, _)) => " Only the literal name * stands for all.".to_owned(),
+            Some((_, Some(prefix))) => format!(" Use the pattern type prefixed with the name {prefix:?}."),
+            Some((name, None)) => format!(" Use the literal name {name:?}."),
+            None => String::new(),
         };
-        let kind = if self.is_literal() {
-            "literal name"
+        Some(if has_star {
+            format!("In the {kind} {name:?}, a star matches only a star.{advice}")
+        } else if meant.is_none() && self.resource_type == ResourceType::Topic as i8 {
+            format!("No topic can have the name {name:?}, so this ACL never matches.")
         } else {
-            "prefix"
-        };
-        Some(format!(
-            "In the {kind} {name:?}, a star matches only a star. {advice}"
-        ))
+            format!("The {kind} {name:?} is not read as a regular expression.{advice}")
+        })
     }
 }
 
@@ -51,9 +67,13 @@ fn in_principal(principal: &str) -> Option<String> {
         "the type of a client's principal is User, in just this spelling"
     } else if name.is_empty() || name.trim() != name {
         "its name is empty, or begins or ends with a blank"
-    } else if name != WILDCARD && name.ends_with(WILDCARD) {
-        // A star elsewhere in the name is no mistake, as in the certificate name `CN=*.example.com`.
-        "a star stands for all users only in User:*"
+    } else if name.split([',', ';', ' ']).any(|it| it.starts_with("User:"))
+        || (name.contains(',') && !name.contains('='))
+    {
+        // The name of a certificate has commas too, as in `CN=app,O=shop`.
+        "an ACL has one principal, so each needs ACLs of its own"
+    } else if name != WILDCARD && is_pattern(name) {
+        "a principal is no pattern, and a star stands for all users only in User:*"
     } else {
         return None;
     };
@@ -83,7 +103,30 @@ mod mistakes_test {
         for (pattern_type, name, principal, host, expected) in [
             (LITERAL, "*", "User:*", "*", ""),
             (PREFIXED, "orders.", "User:CN=*.example.com", "10.0.0.0/8", ""),
-            (PREFIXED, ".", "User:ada", "0:0:0:0:0:0:0:1", ""),
+            (PREFIXED, "_", "User:CN=app,O=shop", "0:0:0:0:0:0:0:1", ""),
+            (
+                PREFIXED,
+                "cards-.",
+                "User:ada",
+                "*",
+                "prefixed with the name \"cards-\".",
+            ),
+            (
+                LITERAL,
+                "cards-.*",
+                "User:ada",
+                "*",
+                "prefixed with the name \"cards-\".",
+            ),
+            (
+                LITERAL,
+                "com.example.*",
+                "User:ada",
+                "*",
+                "prefixed with the name \"com.example.\".",
+            ),
+            (LITERAL, "a", "User:a,User:b", "*", "ACLs of its own."),
+            (LITERAL, "a", "User:ext-.+", "*", "only in User:*."),
             (
                 PREFIXED,
                 "*",

@@ -6,7 +6,7 @@
 //! prefix_tree   the map that the index is made of
 //! relay         whether a client's permissions depend on its address
 //! filter_set    matches many filters in one pass over the ACLs
-//! mistakes      the parts of an ACL that can never match, for warnings
+//! mistakes      the parts of an ACL that can never match
 //! entry, host   one ACL, its parts, and the filters of DescribeAcls and DeleteAcls
 //! ```
 //!

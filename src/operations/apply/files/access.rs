@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use super::reader::number;
 use super::yaml::{Node, Reading};
-use crate::description::{EVERYTHING, PasswordSource, User};
-use kavka_concepts::topic_name;
+use crate::description::{EVERYTHING, PasswordSource, User, acl_name, is_on};
 use kavka_security::acl::AclOperation::{
     Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
 };
@@ -15,6 +14,8 @@ use kavka_security::sasl::scram::{MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism
 use kavka_shell::acl_names::operation_name;
 
 pub(crate) type Entries = Vec<AccessControlEntry>;
+
+pub(crate) const AS_LIST: &str = "Write several names as a list, such as [orders, shop-*].";
 
 pub(crate) const RESOURCES: [(&str, ResourceType); 6] = [
     ("topic", ResourceType::Topic),
@@ -65,19 +66,17 @@ pub(crate) fn operation_word(code: i8) -> String {
     operation_name(code).to_lowercase().replace('_', "-")
 }
 
-/// Reads names, and prefixes with a star after them.
-pub(crate) fn names(node: &Node) -> Reading<Vec<&str>> {
-    let mut names = Vec::new();
-    for item in node.one_or_more()? {
-        let name = item.text()?;
-        let is_doubtful = name.is_empty() || name.contains(", ") || pattern_of(name).0.contains('*');
-        if is_doubtful && name != EVERYTHING {
-            return item
-                .refuse("Write a name, a prefix with * after it, or a list such as [orders, shop-*].");
-        }
-        names.push(name);
+/// Says why an ACL of a file would not do what it seems to.
+pub(crate) fn mistake_in(acl: &AccessControlEntry) -> Option<String> {
+    let entry = acl_name(acl);
+    // The file has said `pattern: literal`, and only a topic cannot have a star in its name.
+    if acl.pattern_type == codes::LITERAL && entry.ends_with('*') && !is_on(acl, ResourceType::Topic) {
+        return acl.mistakes_in_client().next();
     }
-    Ok(names)
+    match acl.check_entry(&entry) {
+        Ok(()) => acl.mistakes().next(),
+        Err(mistake) => Some(format!("{entry:?} is refused. {mistake}.")),
+    }
 }
 
 /// Reads one item of `acls`.
@@ -165,9 +164,10 @@ pub(crate) fn application(user: &str, node: &Node) -> Reading<Entries> {
         let Some(node) = fields.get(key) else {
             continue;
         };
-        for name in names(node)? {
-            if kind == ResourceType::Topic && name != EVERYTHING {
-                topic_name::validate(pattern_of(name).0).or_else(|cause| node.refuse(cause))?;
+        for item in node.one_or_more()? {
+            let name = item.text()?;
+            if name.is_empty() || name.contains(", ") {
+                return item.refuse(AS_LIST);
             }
             // Streams has its id as its group, and puts that id and a dash before all its other names.
             let name = match key == "streams" && kind != ResourceType::Group && !name.ends_with('*') {
@@ -211,7 +211,11 @@ pub(crate) fn user(name: &str, node: &Node, folder: &Path) -> Reading<User> {
     }
     let mut mechanisms = vec![ScramMechanism::Sha512];
     if let Some(node) = fields.get("mechanisms") {
-        let named = names(node)?;
+        let named = node
+            .one_or_more()?
+            .iter()
+            .map(Node::text)
+            .collect::<Reading<Vec<_>>>()?;
         mechanisms = ScramMechanism::ALL.to_vec();
         mechanisms.retain(|it| named.contains(&it.name()));
         if mechanisms.is_empty() || mechanisms.len() != named.len() {

@@ -131,6 +131,9 @@ fn mistakes_are_refused_with_file_line_and_cause() {
         ),
         ("applications:\n  a: {consume: b}\n", 2, "needs a group"),
         ("except: a,b\ntopics:\n", 1, "as a list"),
+        ("except: shop-eu-.*\nusers:\n", 1, "Write 'shop-eu-*'"),
+        ("owns: ^shop-.+\ntopics:\n", 1, "Write 'shop-*'"),
+        ("except: a|b\ntopics:\n", 1, "one name"),
         ("except:\n  a\n  b\ntopics:\n", 1, "as a list"),
         (
             &format!("users: {{a: {{password-env: {}}}}}", "a".repeat(40_000)),

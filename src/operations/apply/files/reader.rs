@@ -17,7 +17,9 @@ use kavka_concepts::client_quotas::{
 use kavka_concepts::topic_name;
 use kavka_config::ConfigType;
 use kavka_config::topic_guards::covers;
+use kavka_config::topic_guards::spelling::{Names, check_entry, is_pattern};
 use kavka_copying::configs::{Values, is_marked};
+use kavka_security::acl::AccessControlEntry;
 use kavka_shell::{ToolError, ToolResult, fail};
 
 const KEYS: [&str; 8] = [
@@ -45,6 +47,10 @@ const ACLS_MAX: usize = 1_000_000;
 pub(crate) struct Files {
     pub wanted: Description,
     pub doubts: Vec<Doubt>,
+    /// The ACLs and the quotas that would not do what they seem to, each with the reason. They are refused
+    /// unless the cluster has them already, so that an export can be applied to its own cluster.
+    pub misspelled_acls: Vec<(AccessControlEntry, String)>,
+    pub misspelled_quotas: Vec<(ClientQuotaEntity, String)>,
     pub warnings: Vec<String>,
     /// The file that is being read.
     path: String,
@@ -83,11 +89,21 @@ impl Files {
 
     fn document(&mut self, root: &Node) -> Reading {
         let (fields, mut claim) = (root.fields(&KEYS)?, Claim::default());
-        self.owns = fields.get("owns").map_or(Ok(Vec::new()), |it| owned_names(it))?;
+        let has_free_names = ["users", "quotas", "acls", "applications"]
+            .iter()
+            .any(|it| fields.contains_key(it));
+        let names = if has_free_names {
+            Names::Free
+        } else {
+            Names::Topics
+        };
+        self.owns = fields
+            .get("owns")
+            .map_or(Ok(Vec::new()), |it| owned_names(it, names))?;
         for (&key, &node) in &fields {
             match key {
                 "owns" => claim.owns.clone_from(&self.owns),
-                "except" => claim.except = owned_names(node)?,
+                "except" => claim.except = owned_names(node, names)?,
                 "defaults" => self.defaults(node)?,
                 "topics" => node
                     .entries()?
@@ -154,7 +170,10 @@ impl Files {
             return node.refuse(format!("The files have more than {ACLS_MAX} ACLs."));
         }
         for acl in &acls {
-            acl.mistakes().for_each(|mistake| self.warn(node, &mistake));
+            if let Some(mistake) = access::mistake_in(acl) {
+                let message = format!("{}:{}: {mistake}", self.path, node.line);
+                self.misspelled_acls.push((acl.clone(), message));
+            }
         }
         if let Some(name) = acls.iter().map(acl_name).find(|name| self.is_foreign(name)) {
             self.warn(
@@ -301,6 +320,15 @@ impl Files {
                 "A quota needs a user or client-id with its rates, or an ip with {CONNECTION_CREATION_RATE}."
             ));
         }
+        let mut names = entity.values().flatten();
+        if let Some(name) = names.find(|it| is_pattern(it) || it.starts_with("User:")) {
+            let message = format!(
+                "{}:{}: {name:?} is refused. A quota takes one name, without a pattern or User: before it. For all \
+                 users or client ids, write `default: user` or `default: client-id`.",
+                self.path, node.line
+            );
+            self.misspelled_quotas.push((entity.clone(), message));
+        }
         let title = format!("quota of {}", super::writer::entity(&entity));
         self.insert(|it| &mut it.quotas, (entity, values), title, node)
     }
@@ -313,14 +341,16 @@ pub(crate) fn number<T: FromStr + PartialOrd + Display>(node: &Node, min: T, max
     }
 }
 
-fn owned_names(node: &Node) -> Reading<Vec<String>> {
-    let names = access::names(node)?;
-    // A list without its brackets would be one name that matches nothing, so `except` would spare nothing.
-    match names
-        .iter()
-        .any(|it| it.contains([',', ' ']) && !it.contains('='))
-    {
-        true => node.refuse("Write several names as a list, such as [orders, shop-*]."),
-        false => Ok(names.into_iter().map(str::to_owned).collect()),
-    }
+fn owned_names(node: &Node, names: Names) -> Reading<Vec<String>> {
+    let read = |item: &Node| {
+        let entry = item.text()?;
+        // A list without its brackets would be one name that matches nothing.
+        if entry.contains([',', ' ']) && !entry.contains('=') {
+            return item.refuse(access::AS_LIST);
+        }
+        check_entry(entry, names)
+            .or_else(|mistake| item.refuse(format!("{entry:?} is refused. {mistake}.")))?;
+        Ok(entry.to_owned())
+    };
+    node.one_or_more()?.iter().map(read).collect()
 }

@@ -157,6 +157,12 @@ pub(super) fn harmful_keys(
         .collect()
 }
 
+/// True if a topic with these configs is compacted at one of the brokers, or if none of them tells.
+pub(super) fn is_compacted(brokers: &[Inherited], own: &Values, defaults: &Edits) -> bool {
+    let policies = Vec::from_iter(brokers.iter().filter_map(|it| it.in_force(POLICY, own, defaults)));
+    policies.is_empty() || policies.iter().any(|it| it.contains("compact"))
+}
+
 fn default_key(topic_key: &str) -> Option<&'static str> {
     topic_synonyms(topic_key).first().copied()
 }

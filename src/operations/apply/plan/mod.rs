@@ -16,7 +16,7 @@ mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::description::{Description, EVERYTHING, Section, Topic, acl_name, is_on};
+use crate::description::{Description, EVERYTHING, Section, Topic, acl_name, is_on, quota_name};
 use crate::survey::Found;
 use kavka_concepts::client_quotas::ClientQuotaEntity;
 use kavka_config::topic_guards::covers;
@@ -33,6 +33,8 @@ pub(crate) struct Wishes {
     pub prunes: bool,
     pub resets_passwords: bool,
     pub accepts_risky_acls: bool,
+    /// The entries of `--confirm-topics`.
+    pub confirmed_topics: Vec<String>,
     /// It is `None` if the login does not show the name.
     pub acting_user: Option<String>,
 }
@@ -84,6 +86,8 @@ pub(crate) struct Plan {
     pub unpruned: Vec<Change>,
     /// Each names a change that deletes records.
     pub losses: Vec<String>,
+    /// The topics to delete or grow whose records, if they have any, are an application's state.
+    pub stateful: BTreeSet<String>,
     /// Each is a difference that no step removes. The steps can still be taken.
     pub obstacles: Vec<String>,
     /// Each is a reason to take no step.
@@ -107,6 +111,7 @@ pub(crate) fn plan(wanted: &Description, found: &Found, wishes: &Wishes) -> Plan
         plan: Plan::default(),
     };
     if wishes.prunes {
+        planner.find_idle_exceptions();
         planner.find_other_teams();
     }
     planner.topics_and_defaults();
@@ -143,6 +148,66 @@ impl Planner<'_> {
         principal
             .strip_prefix("User:")
             .is_some_and(|name| Some(name) == self.wishes.acting_user.as_deref())
+    }
+
+    /// `shop-eu` may be a name, and `shop-eu.*` a prefix with a dot. But if such an exception spares nothing,
+    /// while `shop-eu-orders` would be pruned, it lacks its star or was meant as a regular expression.
+    fn find_idle_exceptions(&mut self) {
+        let (wanted, state) = (self.wanted, &self.found.state);
+        let topics = state.topics.keys().chain(&self.found.other_topics);
+        let mut names =
+            Vec::from_iter(topics.map(|it| (Section::Topics, it.clone(), wanted.topics.contains_key(it))));
+        names.extend(
+            state
+                .users
+                .keys()
+                .map(|it| (Section::Users, it.clone(), wanted.users.contains_key(it))),
+        );
+        let quotas = state.quotas.keys();
+        names.extend(quotas.map(|it| {
+            (
+                Section::Quotas,
+                quota_name(it).to_owned(),
+                wanted.quotas.contains_key(it),
+            )
+        }));
+        names.extend(
+            state
+                .acls
+                .iter()
+                .map(|it| (Section::Acls, acl_name(it), wanted.acls.contains(it))),
+        );
+        let is_separator = |letter: char| "._-".contains(letter);
+        for entry in wanted.exceptions() {
+            let end = entry.find(|it: char| !it.is_alphanumeric() && !is_separator(it));
+            let (stem, signs) = entry.split_at(end.unwrap_or(entry.len()));
+            let stem = stem
+                .strip_suffix('.')
+                .filter(|_| !signs.is_empty())
+                .unwrap_or(stem);
+            let is_meant = |name: &str| {
+                let is_word = |rest: &str| stem.ends_with(is_separator) || rest.starts_with(is_separator);
+                name.strip_prefix(stem)
+                    .is_some_and(|rest| !signs.is_empty() || is_word(rest))
+            };
+            // An ACL on the same prefix may have the same mistake.
+            let spares = |(section, name, _): &(Section, String, bool)| {
+                covers(entry, name) && (*section != Section::Acls || signs.is_empty())
+            };
+            let mut extras = names
+                .iter()
+                .filter(|(section, name, is_kept)| !is_kept && wanted.owns(*section, name));
+            if !stem.is_empty()
+                && !names.iter().any(spares)
+                && let Some((_, name, _)) = extras.find(|(_, name, _)| is_meant(name) && !covers(entry, name))
+                && self.disputed.insert(format!("{stem}*"))
+            {
+                self.plan.obstacles.push(format!(
+                    "`except` has {entry}, which matches nothing, not even {name}. So nothing there is pruned. \
+                     Write {stem}* if you mean that prefix, or else remove the exception."
+                ));
+            }
+        }
     }
 
     /// One team's prefix may begin with another's, and its file may not be among these. The cluster shows

@@ -165,8 +165,9 @@ fn no_state_between_two_steps_deletes_or_opens_more() {
 
 #[test]
 fn pruning_keeps_to_what_the_files_own() {
-    let found = cluster(
-        "topics: {shop.old: {}, shop.app-x-changelog: {}, shop.eu.orders: {}, shopping: {}}\n\
+    let mut found = cluster(
+        "topics: {shop.old: {}, shop.eu.orders: {}, shopping: {}, \
+         shop.app-x-changelog: {configs: {cleanup.policy: compact, message.timestamp.type: CreateTime}}}\n\
          users: {shop.old: {}, shop.eu.app: {}, other: {}}\nquotas: [{default: user, producer_byte_rate: 1}]\nacls:\n\
          - {allow: User:shop.old, topic: shop.*, operations: read}\n\
          - {allow: User:shop.old, topic: sho*, operations: read}\n\
@@ -174,6 +175,7 @@ fn pruning_keeps_to_what_the_files_own() {
          - {deny: User:bad, topic: shop.*, operations: all}\n\
          - {allow: User:shop.eu.app, topic: shop.eu.*, operations: write}",
     );
+    found.groups.insert("shop.app".to_owned());
     let expected = [
         "- user shop.old password for SCRAM-SHA-512",
         "- acl {allow: User:shop.old, topic: shop.*, operations: [read]}",
@@ -239,4 +241,39 @@ fn acls_neither_shut_out_the_acting_user_nor_open_a_topic() {
             .vetoes
             .is_empty()
     );
+}
+
+#[test]
+fn exception_spares_what_it_was_meant_for() {
+    let found = cluster("topics: {shop-old: {}, shop-eu-orders: {}}");
+    for (claims, obstacles) in [
+        ("except: shop-eu-", 1),
+        ("except: shop-eu", 1),
+        ("except: shop-eu.*", 1),
+        ("except: shop-eu|shop-us\nusers:", 1),
+        ("except: [shop-eu-orders, shop-o, shop-us-*]", 0),
+        ("---\nowns: shop-*\nexcept: shop-eu-*\nacls:", 0),
+    ] {
+        let plan = pruning(&found, &format!("owns: shop-*\ntopics:\n{claims}"));
+        assert_eq!(report::steps(&plan), ["- topic shop-old"], "{claims}");
+        assert_eq!(plan.obstacles.len(), obstacles, "{claims}");
+    }
+    let both_teams = "owns: shop-*\nexcept: shop-eu-*\ntopics:\n---\nowns: shop-eu-*\ntopics:";
+    assert_eq!(report::steps(&pruning(&found, both_teams)).len(), 2);
+}
+
+#[test]
+fn records_and_clients_decide_which_topics_need_consent_and_names_do_not() {
+    let mut found = cluster(
+        "topics: {state: &c {configs: {cleanup.policy: compact}}, empty: *c, used: {}, old-changelog: {}, \
+         history: {configs: {retention.ms: forever}}}",
+    );
+    found.stakes.with_records = ["state", "history", "old-changelog"].map(str::to_owned).into();
+    found
+        .stakes
+        .uses
+        .insert("used".to_owned(), "a group reads it".to_owned());
+    let plan = pruning(&found, "owns: '*'\ntopics:");
+    assert_eq!(report::steps(&plan), ["- topic empty", "- topic old-changelog"]);
+    assert_eq!(plan.obstacles.len(), 3);
 }

@@ -1,27 +1,17 @@
 //! Plans the changes of topics and of the cluster's defaults.
 
-use super::losses::harmful_keys;
+use super::losses::{harmful_keys, is_compacted};
 use super::{Change, Edits, Planner, Stage, edits};
 use crate::description::{EVERYTHING, Section, Topic};
 use kavka_config::topic_guards::covers;
 use kavka_config::topic_guards::protected_topics::PROTECTED_TOPICS;
 use kavka_config::value::split_list;
+use kavka_copying::retention::BY_TIME;
 use kavka_copying::sentences::some_of;
 use kavka_shell::java_style::joined;
 
 /// A controller sets this default by itself, and refuses to remove it.
 const MIN_ISR: &str = "min.insync.replicas";
-/// Streams, Connect and MirrorMaker create topics with these endings.
-const OWN_ENDINGS: [&str; 6] = [
-    "-changelog",
-    "-repartition",
-    "connect-configs",
-    "connect-offsets",
-    "connect-status",
-    ".internal",
-];
-/// Streams has these in the names of its topics for a join by a foreign key.
-const JOIN_PARTS: [&str; 2] = ["-subscription-registration-", "-subscription-response-"];
 
 impl Planner<'_> {
     pub(super) fn topics_and_defaults(&mut self) {
@@ -52,7 +42,7 @@ impl Planner<'_> {
                     self.compare(name, old, new, &milder, &defaults);
                     continue;
                 }
-                None if self.may_prune(Section::Topics, name) => self.prune_topic(name),
+                None if self.may_prune(Section::Topics, name) => self.prune_topic(name, old),
                 None => {}
             }
             if !harmful_keys(&found.inherited, &old.configs, &old.configs, &defaults).is_empty() {
@@ -113,7 +103,14 @@ impl Planner<'_> {
     fn compare(&mut self, name: &str, old: &Topic, new: &Topic, milder: &Edits, defaults: &Edits) {
         match old.partitions.zip(new.partitions) {
             Some((has, wants)) if has < wants => {
-                self.add(Stage::Topics, Change::Grow(name.to_owned(), has, wants))
+                let compacts = is_compacted(&self.found.inherited, &new.configs, defaults);
+                let risk = (compacts && self.has_state(name)).then_some(
+                    "it is compacted and has records. Their keys would move to other partitions, where no later \
+                     value or tombstone replaces them",
+                );
+                if self.has_consent(name, "grown", risk) {
+                    self.add(Stage::Topics, Change::Grow(name.to_owned(), has, wants));
+                }
             }
             Some((has, wants)) if has > wants => self.plan.obstacles.push(format!(
                 "{name} has {has} partitions, and no topic can get fewer. Correct the file, or delete the \
@@ -159,14 +156,12 @@ impl Planner<'_> {
     }
 
     pub(super) fn reason_to_spare(&self, topic: &str) -> Option<&'static str> {
-        let lowercase = topic.to_lowercase();
-        let is_of_join = topic.ends_with("-topic") && JOIN_PARTS.iter().any(|part| lowercase.contains(part));
         let lists = [self.wanted, &self.found.state].map(|it| it.defaults.get(PROTECTED_TOPICS));
         let mut protected = lists.into_iter().flatten().flat_map(|list| split_list(list));
         if topic.starts_with('_') || self.found.is_internal(topic) {
             Some("is internal")
-        } else if is_of_join || OWN_ENDINGS.iter().any(|ending| topic.ends_with(ending)) {
-            Some("is one of Streams or Connect")
+        } else if self.found.is_of_streams(topic) {
+            Some("an application of Kafka Streams has created")
         } else if self.found.copies.contains(topic) {
             Some("a mirror or a restore writes")
         } else {
@@ -176,7 +171,46 @@ impl Planner<'_> {
         }
     }
 
-    fn prune_topic(&mut self, name: &str) {
+    fn has_state(&mut self, topic: &str) -> bool {
+        self.plan.stateful.insert(topic.to_owned());
+        self.found.stakes.with_records.contains(topic)
+    }
+
+    /// The consent names its topics, because a switch would stay in a pipeline and cover the next topic too.
+    fn has_consent(&mut self, topic: &str, change: &str, risk: Option<&str>) -> bool {
+        let is_confirmed = self
+            .wishes
+            .confirmed_topics
+            .iter()
+            .any(|entry| covers(entry, topic));
+        let Some(risk) = risk.filter(|_| !is_confirmed) else {
+            return true;
+        };
+        self.plan.obstacles.push(format!(
+            "{topic} is not {change}, because {risk}. Correct the files, or add --confirm-topics {topic}."
+        ));
+        false
+    }
+
+    fn may_delete(&mut self, name: &str, topic: &Topic) -> bool {
+        let found = self.found;
+        // Debezium keeps the history of its schemas like this, and reads it only when it starts.
+        let retention = topic.configs.get(BY_TIME).and_then(|it| it.parse::<i64>().ok());
+        let state = match is_compacted(&found.inherited, &topic.configs, &Edits::new()) {
+            true => Some("it is compacted and has records, which may be an application's state"),
+            false => {
+                matches!(retention, Some(-1 | i64::MAX)).then_some("it has records that it keeps for ever")
+            }
+        };
+        let state = state.filter(|_| self.has_state(name));
+        self.has_consent(
+            name,
+            "deleted",
+            found.stakes.uses.get(name).map(String::as_str).or(state),
+        )
+    }
+
+    fn prune_topic(&mut self, name: &str, topic: &Topic) {
         match self.reason_to_spare(name) {
             Some(_) if self.found.is_internal(name) => {}
             Some(reason) => {
@@ -185,6 +219,7 @@ impl Planner<'_> {
                     .spared
                     .insert(format!("the topic {name}, which {reason}"))
             }
+            None if self.wishes.prunes && !self.may_delete(name, topic) => {}
             None => {
                 self.plan
                     .losses

@@ -124,17 +124,26 @@ pub(crate) fn of_side(side: &Side) -> Vec<String> {
 }
 
 /// The warnings about what is lost when a file of properties is parsed. Its keys must have been checked.
-pub(crate) fn of_lines(text: &str) -> BTreeSet<String> {
+/// It fails if a pattern loses a class, because it then matches none of the names that were meant.
+pub(crate) fn of_lines(text: &str) -> Result<BTreeSet<String>, ConfigError> {
     let (mut keys, mut warnings) = (BTreeSet::new(), BTreeSet::new());
     for lines in Vec::from_iter(text.lines()).split_inclusive(|line| !line.ends_with('\\')) {
         let entry = lines.join("\n");
         for key in properties::parse(&entry).unwrap_or_default().into_keys() {
             let is_list = PATTERN_KEYS.contains(&key.as_str());
             let single = entry.replace(r"\\", "");
-            if is_list && [r"\d", r"\w", r"\."].iter().any(|it| single.contains(it)) {
-                warnings.insert(format!(
-                    r"In {key}, a single backslash is dropped, as in any file of properties. Write two, as in \\d."
-                ));
+            let lost = [r"\d", r"\w", r"\."]
+                .into_iter()
+                .find(|it| is_list && single.contains(it));
+            if let Some(lost) = lost {
+                let text = format!(
+                    r"In {key}, a single backslash is dropped, as in any file of properties. Write two, as in \{lost}."
+                );
+                // A bare dot still matches a dot.
+                if lost != r"\." {
+                    return Err(ConfigError::rule(text));
+                }
+                warnings.insert(text);
             }
             if !keys.insert(key.clone()) {
                 let advice = if is_list {
@@ -148,7 +157,7 @@ pub(crate) fn of_lines(text: &str) -> BTreeSet<String> {
             }
         }
     }
-    warnings
+    Ok(warnings)
 }
 
 #[cfg(test)]
@@ -157,12 +166,20 @@ mod mistakes_test {
 
     #[test]
     fn lost_lines_and_backslashes_are_named() {
-        assert!(of_lines("#topics=a\ntopics=a\\\\d,\\\n topics\ngroups=b").is_empty());
+        assert!(
+            of_lines("#topics=a\ntopics=a\\\\d,\\\n topics\ngroups=b")
+                .unwrap()
+                .is_empty()
+        );
+        assert!(of_lines(r"topics.exclude=pii-\d+").is_err());
         for (text, expected) in [
             ("topics=a\r\n topics : b", "more than once"),
-            (r"groups=a\d", "Write two"),
+            (r"groups=a\..*", "Write two"),
         ] {
-            assert!(String::from_iter(of_lines(text)).contains(expected), "{text}");
+            assert!(
+                String::from_iter(of_lines(text).unwrap()).contains(expected),
+                "{text}"
+            );
         }
     }
 }

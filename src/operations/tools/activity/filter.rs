@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use kavka_cluster_client::activity::Direction::{Reads, Writes};
 use kavka_concepts::activity::clients::{Application, TopicUse};
+use kavka_config::topic_guards::spelling::{Names, check_entry};
 use kavka_shell::units::parse_bytes;
 use kavka_shell::{ToolError, ToolResult, misuse, time};
 
@@ -76,6 +77,12 @@ impl ClientFilter {
             };
             let mut value = text.to_owned();
             match name {
+                // An empty list would pass for the proof that nobody uses the topics.
+                "topic" | "writes" | "reads" | "unfit" => {
+                    if let Err(mistake) = check_entry(text, Names::Topics) {
+                        misuse!("The value of {name} matches no topic. {mistake}.")
+                    }
+                }
                 "user" => value = principal(text),
                 "listener" => value.make_ascii_uppercase(),
                 "tls" | "connected" if !["yes", "no"].contains(&text) => {

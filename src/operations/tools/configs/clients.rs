@@ -12,6 +12,7 @@ use kavka_concepts::client_quotas::{
     PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, USER,
 };
 use kavka_config::java::java_order::{java_hash, sort_by_hash};
+use kavka_config::topic_guards::spelling::is_pattern;
 use kavka_config::value::java_double;
 use kavka_security::sasl::scram::{MIN_ITERATIONS, ScramMechanism};
 use kavka_shell::client_keys::CURLY_QUOTES;
@@ -48,7 +49,7 @@ pub(super) async fn alter(
     }
     let is_scram = |key: &str| ScramMechanism::from_name(key).is_some();
     if !changes.keys().any(is_scram) {
-        return alter_quotas(cluster, entity, changes).await;
+        return alter_quotas(call, cluster, entity, changes).await;
     }
     let Some(user) = entity.given_name() else {
         fail!("The use of --entity-default or --user-defaults is not allowed with User SCRAM Credentials.");
@@ -130,7 +131,7 @@ fn oddity_of(password: &str) -> Option<&'static str> {
     }
 }
 
-async fn alter_quotas(cluster: &Cluster, entity: &Entity<'_>, changes: &Changes) -> ToolResult {
+async fn alter_quotas(call: &Call, cluster: &Cluster, entity: &Entity<'_>, changes: &Changes) -> ToolResult {
     let mut operations = Vec::new();
     for (key, text) in &changes.added {
         let invalid = |_| {
@@ -142,6 +143,16 @@ async fn alter_quotas(cluster: &Cluster, entity: &Entity<'_>, changes: &Changes)
     }
     operations.extend(changes.deleted.iter().map(|key| (key.as_str(), None)));
     let filter = filter_of(entity);
+    for (entity_type, wanted) in &filter {
+        if let QuotaMatch::Name(name) = wanted
+            && !changes.added.is_empty()
+            && is_pattern(name)
+        {
+            call.out.object(&format!(
+                "A quota is for one {entity_type}, so {name:?} is no pattern. --entity-default stands for all."
+            ))?;
+        }
+    }
     // The quotas are described even if none is to be deleted, because Kafka's tool does so too. It fails
     // without the right to describe them.
     let present = cluster.describe_quotas(&filter).await?;

@@ -210,16 +210,9 @@ async fn add(call: &Call, cluster: &Cluster) -> ToolResult {
     if selected.values().any(BTreeSet::is_empty) {
         misuse!("You must specify one of: --allow-principal, --deny-principal when trying to add ACLs.");
     }
-    let mistakes = selected.values().flatten().flat_map(|acl| {
-        let denies = acl.permission_type == codes::DENY;
-        acl.mistakes().map(move |mistake| (mistake, denies))
-    });
-    for (mistake, denies) in distinct(mistakes.collect()) {
-        // An ALLOW that matches nothing shows at the first request. Such a DENY leaves the resource open.
-        match denies {
-            true => call.out.object(&mistake)?,
-            false => call.out.warn(&mistake),
-        }
+    let mistakes = selected.values().flatten().flat_map(AccessControlEntry::mistakes);
+    for mistake in distinct(mistakes.collect()) {
+        call.out.object(&mistake)?;
     }
     if call.flags.has("dry-run") {
         print(call, &selected.into_values().flatten().collect());

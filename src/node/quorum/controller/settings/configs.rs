@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::protection::ProtectionCheck;
 use super::topic_rules::RuleCheck;
 use crate::state::{ControllerResult, ControllerState, check_batch_size};
+use crate::topic_admin::default_minimum::is_automatic;
 use kavka_concepts::activity::changes::is_config_of_moves;
 use kavka_concepts::maintenance::MAINTENANCE_BROKERS;
 use kavka_concepts::move_condition::{self, value_is};
@@ -18,13 +19,14 @@ use kavka_concepts::self_healing::{JOURNAL, SELF_HEALING, revision_of};
 use kavka_concepts::{ConfigResource, ConfigResourceType, topic_name};
 use kavka_config::client_metrics_config::{ClientMetricsError, validate_client_metrics_config};
 use kavka_config::group_config::validate_group_config;
-use kavka_config::topic_guards::check_entries;
+use kavka_config::topic_guards::check_spelling;
 use kavka_config::topic_guards::protected_topics::PROTECTED_TOPICS;
-use kavka_config::topic_guards::schema_checks::{CHECK_PREFIX, check_list};
+use kavka_config::topic_guards::schema_checks::{CHECK_PREFIX, check_list_key};
 use kavka_config::topic_guards::topic_rules::{RULE_PREFIX, check_rule};
 use kavka_config::value::split_at_commas;
 use kavka_config::{ConfigDefinition, ConfigError, ConfigType};
 use kavka_config::{ConfigKey, validate_topic_config};
+use kavka_metadata::TopicImage;
 use kavka_metadata::notes::MIN_INSYNC_REPLICAS;
 use kavka_protocol::records::VersionedRecord;
 use kavka_protocol::records::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord};
@@ -110,7 +112,7 @@ impl ControllerState {
         validate_only: bool,
     ) -> Result<ControllerResult<Vec<Result<(), ApiError>>>, ApiError> {
         self.refuse_outdated(alterations)?;
-        let mut records: Vec<VersionedRecord> = Vec::new();
+        let (mut records, mut topic_notes) = (Vec::new(), Vec::new());
         let mut answers = Vec::with_capacity(alterations.len());
         let is_forwarded = route == RequestRoute::Forwarded;
         let mut protection = ProtectionCheck::new(self.static_config(), self.image(), is_forwarded);
@@ -124,7 +126,14 @@ impl ControllerState {
                 Ok(changes) => {
                     for change in changes {
                         if change.name == MIN_INSYNC_REPLICAS
-                            && alteration.resource == ConfigResource::broker_default()
+                            && let Some(topic) = self.topic_of(&alteration.resource)
+                        {
+                            let [config, note] = self.change_own_minimum(topic, change.value.as_deref());
+                            records.extend(config);
+                            topic_notes.extend(note);
+                            continue;
+                        }
+                        if change.name == MIN_INSYNC_REPLICAS && self.chooses_for_cluster(alteration, &change)
                         {
                             records.extend(self.note_choice(change.value.as_deref()));
                         }
@@ -145,12 +154,26 @@ impl ControllerState {
         // A ClearElr record also makes a leaderless partition forget its last leader. The election still
         // needs to know that leader, so further records set the last leader again.
         records.extend(self.restore_last_leaders(&records));
+        // Kafka does not write the notes, so they must not make a request too large.
         check_batch_size(&records)?;
+        records.append(&mut topic_notes);
         let outcome = ControllerResult::atomic(records, answers);
         Ok(match validate_only {
             true => outcome.without_records(),
             false => outcome,
         })
+    }
+
+    fn topic_of(&self, resource: &ConfigResource) -> Option<&TopicImage> {
+        let topic = self.image().topics.by_name(&resource.name)?;
+        (resource.resource_type == ConfigResourceType::Topic).then_some(topic)
+    }
+
+    /// A client that replaces all defaults of the cluster must repeat the stored minimum, which is no choice.
+    fn chooses_for_cluster(&self, alteration: &ResourceAlteration, change: &Change) -> bool {
+        alteration.resource == ConfigResource::broker_default()
+            && (matches!(alteration.changes, ResourceChanges::Incremental(_))
+                || self.settings_of(&alteration.resource).get(&change.name) != change.value.as_ref())
     }
 
     pub(crate) fn healing_revision(&self) -> u64 {
@@ -202,15 +225,14 @@ impl ControllerState {
         alteration: &ResourceAlteration,
     ) -> Result<Vec<Change>, ApiError> {
         let resource = &alteration.resource;
-        let existing = self.settings_of(resource);
-        let mut changes = changes_of(&existing, alteration)?;
-        // A client that replaces all configs does not know of the minimum that the topic has got by default.
-        if matches!(alteration.changes, ResourceChanges::Complete(_))
-            && resource.resource_type == ConfigResourceType::Topic
-            && self.has_default_minimum(&resource.name)
+        let mut existing = self.settings_of(resource);
+        if self
+            .topic_of(resource)
+            .is_some_and(|topic| is_automatic(self.image(), topic))
         {
-            changes.retain(|change| change.name != MIN_INSYNC_REPLICAS || change.value.is_some());
+            existing.remove(MIN_INSYNC_REPLICAS);
         }
+        let mut changes = changes_of(&existing, alteration)?;
         self.check_changes(route, resource, &existing, &changes)?;
         if *resource == ConfigResource::broker_default() {
             for change in changes.iter_mut().filter(|it| it.name == MAINTENANCE_BROKERS) {
@@ -352,7 +374,7 @@ impl ControllerState {
 
     /// Returns a ClearElr record for each change of `min.insync.replicas` in `records`, because such a change
     /// invalidates the eligible leader replicas (KIP-966).
-    fn clear_elr(&self, records: &[VersionedRecord]) -> Vec<VersionedRecord> {
+    pub(crate) fn clear_elr(&self, records: &[VersionedRecord]) -> Vec<VersionedRecord> {
         if !self.image().features.is_elr_enabled() {
             return Vec::new();
         }
@@ -408,14 +430,16 @@ fn check_new_safeguards(
         .filter(|(key, text)| existing.get(*key) != Some(text))
     {
         let checked = match key.as_str() {
-            PROTECTED_TOPICS => check_entries(key, text),
-            _ if key.starts_with(CHECK_PREFIX) => check_list(key, text),
+            PROTECTED_TOPICS => Ok(()),
+            _ if key.starts_with(CHECK_PREFIX) => check_list_key(key),
             _ if key.starts_with(RULE_PREFIX) => check_rule(key, text),
             _ => continue,
         };
         if !node.is_empty() {
             return Err(only_for_cluster(key));
         }
+        let stored = existing.get(key).map_or("", String::as_str);
+        let checked = checked.and_then(|()| check_spelling(key, text, stored));
         checked.map_err(|error| invalid_config(error.to_string()))?;
     }
     Ok(())

@@ -173,11 +173,6 @@ fn able_to_match(acl: AccessControlEntry) -> ConsoleResult<AccessControlEntry> {
             return Err(refuse(&mistake, field));
         }
     }
-    // The name of a certificate has commas too, as in `CN=app,O=shop`.
-    if acl.principal.contains(',') && !acl.principal.contains('=') {
-        let reason = "An ACL has one principal. Add the ACLs of each in turn.";
-        return Err(refuse(reason, "principal"));
-    }
     Ok(acl)
 }
 
