@@ -2,6 +2,7 @@
 //!
 //! It does not use the `log` module, so that it can show files which that module would refuse.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::FileExt;
@@ -29,7 +30,18 @@ pub(super) const COMMAND: BasicCommand = BasicCommand {
             .args(dump_log_options::flags())
             .arg(dump_log_options::plain_files())
     },
-    main: |flags, _| run(&DumpOptions::of_basic_command(flags)?),
+    main: |flags, _| {
+        let options = DumpOptions::of_basic_command(flags)?;
+        let found = run(&options)?;
+        if found.unknown_files == options.files.len() {
+            refuse!("None of the files is a segment, an index or a snapshot.");
+        }
+        if !found.damaged.is_empty() {
+            let names = Vec::from_iter(found.damaged.iter().map(|path| path.display().to_string()));
+            refuse!("Damage was found in {}.", names.join(", "));
+        }
+        Ok(())
+    },
 };
 
 /// A record's key, value and headers are each cut off at this size, or at their batch's if that is larger.
@@ -54,6 +66,9 @@ pub(super) struct Mismatches {
     pub offsets_not_found: Vec<(i64, i64)>,
     /// The file, an offset, and the one that follows it.
     pub non_consecutive: Vec<(PathBuf, i64, i64)>,
+    /// The files in which something is wrong. Sound ones can have gaps, and some of the mismatches above.
+    pub damaged: BTreeSet<PathBuf>,
+    pub unknown_files: usize,
 }
 
 /// Before magic 2, each message has its own checksum.
@@ -62,18 +77,17 @@ struct LegacyCrc {
     is_valid: bool,
 }
 
-pub(super) fn run(options: &DumpOptions) -> Result<(), CliError> {
+pub(super) fn run(options: &DumpOptions) -> Result<Mismatches, CliError> {
     let mut mismatches = Mismatches::default();
     let mut out = BufWriter::new(io::stdout().lock());
     let result = dump(options, &mut out, &mut mismatches);
     match out.flush() {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(mismatches),
         flushed => flushed?,
     }
     result?;
-    io::stderr()
-        .write_all(mismatches.text().as_bytes())
-        .map_err(CliError::new)
+    io::stderr().write_all(mismatches.text().as_bytes())?;
+    Ok(mismatches)
 }
 
 pub(super) fn dump(
@@ -92,9 +106,12 @@ pub(super) fn dump(
             "log" | "checkpoint" => dump_log(path, options, out, mismatches)?,
             "index" => indexes::dump_offset_index(path, options, out, mismatches)?,
             "timeindex" => indexes::dump_time_index(path, options, out, mismatches)?,
-            "snapshot" => indexes::dump_producer_snapshot(&std::fs::read(path).map_err(io_error)?, out)?,
+            "snapshot" => indexes::dump_producer_snapshot(path, out, mismatches)?,
             "txnindex" => indexes::dump_transaction_index(&std::fs::read(path).map_err(io_error)?, out)?,
-            _ => kavka_io::print_error(&format!("Ignoring unknown file {}", path.display())),
+            _ => {
+                mismatches.unknown_files += 1;
+                kavka_io::print_error(&format!("Ignoring unknown file {}", path.display()));
+            }
         }
     }
     Ok(())
@@ -115,7 +132,9 @@ fn dump_log(
     while let Some((header, batch)) = batches.next_batch()? {
         // `batches.position` is already behind this batch.
         let position = batches.position - header.size_in_bytes() as u64;
-        print_batch(&header, &batch, position, out)?;
+        let is_valid = crc_is_valid(&batch);
+        print_batch(&header, is_valid, position, out)?;
+        mismatches.note_damage_if(!is_valid, path);
         if !options.deep_iteration {
             continue;
         }
@@ -137,6 +156,7 @@ fn dump_log(
     // `--max-bytes` may end in the middle of a sound batch, so bytes that are left count only without it.
     let has_no_limit = options.max_bytes == NO_BYTE_LIMIT;
     if trailing > 0 && has_no_limit {
+        mismatches.damaged.insert(path.to_owned());
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         writeln!(out, "Found {trailing} invalid bytes at the end of {name}")?;
     }
@@ -179,7 +199,7 @@ pub(super) fn optional_long(value: Option<i64>) -> String {
     )
 }
 
-fn print_batch(header: &BatchHeader, batch: &[u8], position: u64, out: &mut dyn Write) -> io::Result<()> {
+fn print_batch(header: &BatchHeader, is_valid: bool, position: u64, out: &mut dyn Write) -> io::Result<()> {
     if header.magic >= 2 {
         write!(
             out,
@@ -205,13 +225,12 @@ fn print_batch(header: &BatchHeader, batch: &[u8], position: u64, out: &mut dyn 
         .map_or("unknown", |compression| compression.name());
     writeln!(
         out,
-        " position: {position} {}: {} size: {} magic: {} compresscodec: {compression} crc: {} isvalid: {}",
+        " position: {position} {}: {} size: {} magic: {} compresscodec: {compression} crc: {} isvalid: {is_valid}",
         header.timestamp_type(),
         header.max_timestamp,
         header.size_in_bytes(),
         header.magic,
         header.crc,
-        crc_is_valid(batch),
     )
 }
 
@@ -383,6 +402,12 @@ fn section(title: &str, entries: &[(PathBuf, i64, i64)], line: fn(i64, i64) -> S
 }
 
 impl Mismatches {
+    pub fn note_damage_if(&mut self, is_damaged: bool, path: &Path) {
+        if is_damaged {
+            self.damaged.insert(path.to_owned());
+        }
+    }
+
     /// The report in the words of Kafka's tool.
     pub fn text(&self) -> String {
         let mut text = section("Mismatches in :", &self.index_mismatches, |index, log| {

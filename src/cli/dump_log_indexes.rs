@@ -47,7 +47,7 @@ fn offset_entries(bytes: &[u8], base_offset: i64) -> impl Iterator<Item = (i64, 
 }
 
 /// After a crash the rest of a preallocated index is zeros, which read as the segment's base offset. Only the
-/// first entry can really have that offset.
+/// first entry can really have that offset. If it is all zeros and does not match, that is no damage.
 fn is_preallocated(index: usize, offset: i64, base_offset: i64) -> bool {
     index > 0 && offset == base_offset
 }
@@ -86,6 +86,7 @@ pub(super) fn dump_offset_index(
             mismatches
                 .index_mismatches
                 .push((absolute(path), offset, last_offset));
+            mismatches.note_damage_if((offset, position) != (base_offset, 0), path);
         }
         if !options.verify_index_only {
             writeln!(out, "offset: {offset} position: {position}")?;
@@ -143,7 +144,8 @@ pub(super) fn dump_time_index(
             return Ok(());
         }
         log.position = search_start(&offset_index, base_offset, offset);
-        check_time_entry(path, &mut log, timestamp, offset, previous_timestamp, mismatches)?;
+        let is_sound = check_time_entry(path, &mut log, timestamp, offset, previous_timestamp, mismatches)?;
+        mismatches.note_damage_if(!is_sound && (timestamp, offset) != (0, base_offset), path);
         if !options.verify_index_only {
             writeln!(out, "timestamp: {timestamp} offset: {offset}")?;
         }
@@ -175,7 +177,8 @@ fn batch_reaching(log: &mut LogFile, offset: i64) -> Result<Option<(BatchHeader,
 }
 
 /// An entry of a time index is right if a batch ends at its `offset`, if its `timestamp` is the largest in
-/// that batch, and if that lies above the previous entry's. Anything else is noted as a mismatch.
+/// that batch, and if that lies above the previous entry's. Anything else is noted as a mismatch. Returns
+/// false if that shows damage.
 fn check_time_entry(
     path: &Path,
     log: &mut LogFile,
@@ -183,15 +186,15 @@ fn check_time_entry(
     offset: i64,
     previous_timestamp: i64,
     mismatches: &mut Mismatches,
-) -> Result<(), CliError> {
+) -> Result<bool, CliError> {
     let Some((header, batch)) = batch_reaching(log, offset)? else {
         let no_offset = -1;
         mismatches.offsets_not_found.push((offset, no_offset));
-        return Ok(());
+        return Ok(false);
     };
     if header.last_offset() != offset {
         mismatches.offsets_not_found.push((offset, header.last_offset()));
-        return Ok(());
+        return Ok(false);
     }
     let mut max_timestamp = NO_TIMESTAMP;
     let mut reader = RecordReader::new(&batch)?;
@@ -208,7 +211,8 @@ fn check_time_entry(
             .out_of_order_timestamps
             .push((absolute(path), timestamp, previous_timestamp));
     }
-    Ok(())
+    // Compaction can leave a batch without records, and so only its header says what is right.
+    Ok(header.max_timestamp == timestamp && previous_timestamp < timestamp)
 }
 
 pub(super) fn dump_transaction_index(bytes: &[u8], out: &mut dyn Write) -> Result<(), CliError> {
@@ -222,8 +226,14 @@ pub(super) fn dump_transaction_index(bytes: &[u8], out: &mut dyn Write) -> Resul
     Ok(())
 }
 
-pub(super) fn dump_producer_snapshot(bytes: &[u8], out: &mut dyn Write) -> Result<(), CliError> {
+pub(super) fn dump_producer_snapshot(
+    path: &Path,
+    out: &mut dyn Write,
+    mismatches: &mut Mismatches,
+) -> Result<(), CliError> {
+    let bytes = &read(path)?[..];
     if bytes.len() < PRODUCER_SNAPSHOT_HEADER_SIZE {
+        mismatches.damaged.insert(path.to_owned());
         kavka_io::print_error(&format!(
             "Snapshot is corrupt: {} bytes are less than its header",
             bytes.len()
@@ -235,6 +245,7 @@ pub(super) fn dump_producer_snapshot(bytes: &[u8], out: &mut dyn Write) -> Resul
     let (_version, stored) = (rest.get_i16(), rest.get_u32());
     let computed = crc32c::crc32c(rest);
     if stored != computed {
+        mismatches.damaged.insert(path.to_owned());
         kavka_io::print_error(&format!(
             "Snapshot is corrupt (CRC is no longer valid). Stored crc: {stored}. Computed crc: {computed}"
         ));

@@ -23,7 +23,12 @@ TOPIC = "limited"
 EXACT, DEFAULT, SPECIFIED = 0, 1, 2
 # Each rate from 1 to 8 divides this into a multiple of ten seconds.
 REQUEST_BYTES = 8400
-PROPERTIES = {"quota.window.num": 101, "controller.quota.window.num": 1000}
+PROPERTIES = {
+    "quota.window.num": 101,
+    "controller.quota.window.num": 1000,
+    # kavka then announces the whole of each pause, so that its arithmetic can be compared.
+    "kavka.quota.throttle.time.max.ms": 2**31 - 1,
+}
 
 
 def entry(entity: Entity, *changes: tuple[str, float | None]) -> Struct:

@@ -6,7 +6,6 @@
 //! producer/            batches, partitioning and idempotence
 //! consumer/            the fetcher, and the members of groups
 //! mirror_state         reads what mirrors, backups and restores store in a cluster
-//! internal_retention   whether a deletion takes that state, or other records that a cluster needs
 //! leaders, settle      requests to the leaders of partitions; the wait until all brokers show a change
 //! coordinators         requests to the coordinators of many groups
 //! pipelining           many small requests without a round trip for each
@@ -27,7 +26,6 @@ pub mod consumer;
 mod coordinators;
 mod delays;
 mod error;
-pub mod internal_retention;
 mod leaders;
 mod metadata;
 pub mod mirror_state;

@@ -13,12 +13,12 @@ use serde_json::value::RawValue;
 use crate::admin::offsets::IsolationLevel;
 use crate::consumer::SliceRequest;
 use crate::{Cluster, ClusterError, ClusterResult, Topic};
-use kavka_concepts::TopicPartition;
+use kavka_concepts::{OwnTopic, TopicPartition};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::LATEST;
 use kavka_record::reader::DECODED_SIZE_MAX;
 
-pub const STATE_TOPIC: &str = "_kavka_mirrors";
+pub const STATE_TOPIC: &str = OwnTopic::Mirrors.usual_name();
 /// Among a report's failures, this one means that the source does not answer at all.
 pub const REACHING_THE_SOURCE: &str = "reaching its source";
 /// Among a report's failures, this one names what the copy has lost.

@@ -142,6 +142,7 @@ typed_fields! {
     kavka_metadata_log_reserve_bytes: Option<i64>,
     kavka_metrics_listener: Option<String>,
     kavka_quota_expiration_ms: i64,
+    kavka_quota_throttle_time_max_ms: i32,
     kavka_unserved_features_allowed: bool,
     leader_imbalance_check_interval_seconds: i64,
     log_cleaner_backoff_ms: i64,

@@ -288,6 +288,7 @@ pub const ACTED_ON: &[&str] = &[
     "kavka.protected.topics",
     "kavka.quorum.auto.found.enable",
     "kavka.quota.expiration.ms",
+    "kavka.quota.throttle.time.max.ms",
     "kavka.self.healing",
     "kavka.self.healing.delay.ms",
     "kavka.self.healing.journal",

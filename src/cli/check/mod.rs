@@ -1,11 +1,11 @@
 //! `kavka check` says whether kavka can take over a node of Apache Kafka. It changes nothing.
 //!
-//! `settings`, `security` and `directories` look at the node. `survey` asks the running cluster, and `usage`,
-//! `topics`, `requests` and `replication` judge its answers. `tiering` reads a remote segment. All of them
-//! write to one `report`. There an *obstacle* forbids the takeover, unless `--accept` names its subject, a
-//! note only informs, and *unseen* is what the check could not look at. If the file is that of one of
-//! Strimzi's pods and the check runs outside that pod, the module `pod` takes the place of `security` and
-//! `directories`.
+//! `settings`, `security`, `directories` and `stored_acls` look at the node. `survey` asks the running
+//! cluster, and `usage`, `topics`, `requests` and `replication` judge its answers. `tiering` reads a remote
+//! segment. All of them write to one `report`. There an *obstacle* forbids the takeover, unless `--accept`
+//! names its subject, a note only informs, and *unseen* is what the check could not look at. If the file is
+//! that of one of Strimzi's pods and the check runs outside that pod, the module `pod` takes the place of
+//! `security` and `directories`.
 
 mod directories;
 mod pod;
@@ -14,6 +14,7 @@ mod report;
 mod requests;
 mod security;
 mod settings;
+mod stored_acls;
 mod survey;
 mod tiering;
 mod topics;

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 
 use super::report::{Report, Subject, some_of};
+use super::stored_acls;
 use kavka_concepts::metadata_version::{GROUP_VERSION, MetadataVersion};
 use kavka_config::{KafkaConfig, authorizer_config};
 use kavka_protocol::messages::list_groups_response::ListedGroup;
-use kavka_server::cluster_checks::unserved_features;
+use kavka_server::cluster_checks::{unenforced_acls, unserved_features};
 
 /// A list is `None` if no broker serves the request that would fill it.
 pub(super) struct Usage {
@@ -71,7 +72,10 @@ fn check_subscriptions(usage: &Usage, report: &mut Report) {
 
 fn check_access(config: &KafkaConfig, usage: &Usage, report: &mut Report) {
     match usage.enforced_acls {
-        None => report.ok(Subject::Security, "No broker enforces ACLs."),
+        None => match unenforced_acls(config, stored_acls::has_any(&config.metadata_log_dir)) {
+            Some(fact) => report.obstacle(Subject::Security, fact, "Put one of them into the file."),
+            None => report.ok(Subject::Security, "No broker enforces ACLs."),
+        },
         Some(count) if authorizer_config::is_enabled(config) => {
             report.ok(
                 Subject::Security,

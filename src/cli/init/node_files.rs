@@ -6,8 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use super::layout::PlannedNode;
 use super::roster::Roster;
 use crate::first_start::is_loopback;
-use kavka_cluster_client::internal_retention::GUARDED;
-use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use kavka_concepts::OwnTopic;
 use kavka_security::sasl::scram::{MIN_ITERATIONS, ScramMechanism};
 
 pub(super) const PERMIT_FILE: &str = "founding-permit";
@@ -209,12 +208,12 @@ kavka.console.broker.listener.name=EXTERNAL
 
 fn topics(replicas: usize) -> String {
     // A prefix such as `__*` would also lock the topics of Debezium and Cruise Control.
-    let protected = GUARDED.map(|(name, _)| name).join(",");
+    let protected = OwnTopic::ALL.map(OwnTopic::usual_name).join(",");
     let mut text = format!(
         "# What no ACL allows is denied. Not even a super user can delete or shorten the internal topics.
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:admin;User:kavka-node
-kavka.protected.topics={protected},{REMOTE_LOG_METADATA_TOPIC}
+kavka.protected.topics={protected}
 "
     );
     if replicas >= 3 {

@@ -22,5 +22,7 @@ fn run(call: &Call) -> ToolResult {
     let files = dump_log_options::listed_files(call.flags.required("files")?);
     // Kafka's tool has a fixed order of preference, wherever the flags stand.
     let decoder = DECODERS.iter().find(|decoder| call.flags.has(decoder.flag));
-    Ok(dump_log::run(&DumpOptions::of(&call.flags, files, decoder)?)?)
+    // Kafka's tool exits with 0 whatever damage it has printed.
+    dump_log::run(&DumpOptions::of(&call.flags, files, decoder)?)?;
+    Ok(())
 }

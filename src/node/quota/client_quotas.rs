@@ -9,6 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::client_quota::{ClientQuota, ClientReading, QuotaType};
+use super::long_pause::LongPause;
 use super::rate::{QuotaWindow, SampledRate};
 use super::rules::QuotaClient;
 use kavka_config::KafkaConfig;
@@ -44,6 +45,8 @@ impl Throttle {
 #[derive(Debug)]
 pub struct Mute {
     pub duration: Duration,
+    /// The mute ends early if this does.
+    pub long_pause: Option<LongPause>,
     _counted: Arc<()>,
 }
 
@@ -60,6 +63,8 @@ pub struct ClientQuotas {
     /// The time of the requests that no client is charged for.
     exempt_time: Mutex<SampledRate>,
     window: QuotaWindow,
+    /// The longest throttle time that a client is told.
+    pub announced_ms_max: i32,
     pub(super) clock: Arc<dyn Clock>,
 }
 
@@ -87,6 +92,7 @@ impl ClientQuotas {
             muted: Default::default(),
             exempt_time: Mutex::default(),
             window,
+            announced_ms_max: config.kavka_quota_throttle_time_max_ms,
             clock,
         }
     }
@@ -192,6 +198,7 @@ impl ClientQuotas {
         });
         Mute {
             duration: Duration::from_millis(time_ms.unsigned_abs().into()),
+            long_pause: None,
             _counted: self.muted[cause as usize].clone(),
         }
     }

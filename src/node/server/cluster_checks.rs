@@ -6,6 +6,7 @@ use kavka_metadata::MetadataImage;
 use kavka_protocol::internal_topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
 use kavka_raft::{ReplicaKey, VoterSet};
 
+pub(super) const UNENFORCED_ALLOWED: &str = "kavka.unenforced.acls.allowed";
 pub(super) const NO_VOTERS: &str = "A controller of a quorum with kraft.version=0 needs controller.quorum.voters, \
      because its log names no voters. Put that setting back. To do without it, first run `kavka features upgrade \
      --feature kraft.version=1`.";
@@ -95,14 +96,17 @@ pub(super) fn voter_warning(
     }
 }
 
-/// Warns if the cluster has ACLs, but this node has no authorizer. That is what remains when an operator has
-/// switched authorization off.
-pub(super) fn unenforced_acls(config: &KafkaConfig, image: &MetadataImage) -> Option<String> {
-    let count = image.acls.by_id.len();
-    (count > 0 && !authorizer_config::is_enabled(config)).then(|| {
+/// True if the node has an authorizer, or its file says that it is to run without one.
+pub(super) fn is_authorizer_settled(config: &KafkaConfig) -> bool {
+    authorizer_config::is_enabled(config) || config.get(UNENFORCED_ALLOWED) == Ok(true)
+}
+
+/// Returns the reason why a node with `config` must not start in a cluster that has stored ACLs.
+pub fn unenforced_acls(config: &KafkaConfig, has_acls: bool) -> Option<String> {
+    (has_acls && !is_authorizer_settled(config)).then(|| {
         format!(
-            "The cluster has {count} ACL(s), but this node allows every request. To enforce them, set \
-             authorizer.class.name={}.",
+            "The cluster has ACLs, but without an authorizer this node allows every request. It \
+             starts only with authorizer.class.name={}, or with {UNENFORCED_ALLOWED}=true.",
             authorizer_config::STANDARD_AUTHORIZER
         )
     })

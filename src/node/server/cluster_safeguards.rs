@@ -1,4 +1,4 @@
-//! Keeps a node from starting without a safeguard that its cluster has: an authorizer, or a stored config.
+//! Keeps a node from starting without a safeguard that its cluster has: an authorizer, ACLs or a stored config.
 //!
 //! Only a running node can delete a stored config, and only a roll can switch authorization off. So each
 //! refusal names the line of the properties file with which the broker starts all the same.
@@ -6,19 +6,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
+
+use super::cluster_checks::UNENFORCED_ALLOWED;
+use super::control_plane::first_image;
 use super::dynamic_config::stored_configs;
 use super::fatal::Fatal;
 use super::{ServerError, cluster_checks, millis};
 use kavka_client::{ClientError, ControllerChannel};
 use kavka_config::dynamic_config::{IGNORED_CONFIGS, ignored_configs};
-use kavka_config::{ConfigError, KafkaConfig, authorizer_config, support};
+use kavka_config::{ConfigError, KafkaConfig, support};
 use kavka_io::backoff::Backoff;
-use kavka_metadata::MetadataImage;
+use kavka_metadata::{MetadataCache, MetadataImage};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::DescribeAclsRequest;
 use kavka_security::acl::codes::ANY;
 
-const UNENFORCED_ALLOWED: &str = "kavka.unenforced.acls.allowed";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_BACKOFF: Backoff = Backoff::new(20, 500);
 
@@ -41,10 +44,24 @@ pub(super) async fn check_authorizer(
 pub(super) async fn end_without_authorizer(
     config: Arc<KafkaConfig>,
     channel: ControllerChannel,
+    (metadata, published_offset): (MetadataCache, watch::Receiver<i64>),
     fatal: Fatal,
 ) {
     if let Some(refusal) = ask_until_answered(&config, &channel).await {
         fatal.end(&refusal);
+    } else if first_image(published_offset).await
+        && let Err(refusal) = check_stored_acls(&config, &metadata.load())
+    {
+        fatal.end(&refusal.to_string());
+    }
+}
+
+/// Only a start is refused. A node that runs when the first ACL is created goes on, because a roll that
+/// switches authorization on may not have reached it yet.
+pub(super) fn check_stored_acls(config: &KafkaConfig, image: &MetadataImage) -> Result<(), ConfigError> {
+    match cluster_checks::unenforced_acls(config, !image.acls.by_id.is_empty()) {
+        Some(refusal) => Err(ConfigError::rule(refusal)),
+        None => Ok(()),
     }
 }
 
@@ -65,7 +82,7 @@ pub(super) async fn missing_authorizer(
     config: &KafkaConfig,
     channel: &ControllerChannel,
 ) -> Result<Option<String>, ClientError> {
-    if authorizer_config::is_enabled(config) || config.get(UNENFORCED_ALLOWED) == Ok(true) {
+    if cluster_checks::is_authorizer_settled(config) {
         return Ok(None);
     }
     // No ACL has the empty principal, so the answer is short. A denial shows an authorizer too.
@@ -83,7 +100,7 @@ pub(super) async fn missing_authorizer(
         format!(
             "The active controller has an authorizer, but this node has none and would allow every request. \
              Set authorizer.class.name and super.users as on the other nodes. To switch authorization off, \
-             set {UNENFORCED_ALLOWED}=true until no node has an authorizer."
+             set {UNENFORCED_ALLOWED}=true."
         )
     }))
 }

@@ -11,8 +11,9 @@ use kavka_client::ControllerChannel;
 use kavka_config::KafkaConfig;
 use kavka_config::listeners::Endpoint;
 use kavka_controller::{ControllerService, ControllerServiceConfig};
+use kavka_log::meta_properties::LogDirIdentities;
 use kavka_metadata::lifecycle::incarnation;
-use kavka_metadata::{MetadataCache, MetadataLoader, MetadataLoaderConfig};
+use kavka_metadata::{MetadataCache, MetadataLoader, MetadataLoaderConfig, retired};
 use kavka_raft::{RaftClient, RaftConfig, ReplicaKey};
 use kavka_telemetry::complaints::Cause;
 use kavka_telemetry::warn;
@@ -47,6 +48,8 @@ impl ControlPlane {
             // Tests shorten the delay before old metadata is deleted. So the check runs once per delay, but
             // at most once a second and at least once a minute.
             retention_check_interval_ms: config.internal_metadata_delete_delay_millis.clamp(1000, 60_000),
+            // `join_unless_retired` switches it on.
+            auto_join: false,
             ..RaftConfig::from_config(config, identities.metadata_directory_id, cluster_id.clone())
         };
         let log_config = kavka_raft::metadata_log_config(config);
@@ -57,19 +60,50 @@ impl ControlPlane {
         raft.register(loader.listener());
         let (metadata, published) = (loader.cache().clone(), loader.published_offset());
         control.spawn(clock_watch::run(clock.clone(), raft.clone(), metadata, published));
-        warn_of_unenforced_acls(node, &loader);
         let mut controller = None;
         if config.is_controller() {
-            controller = Some(start_controller(node, cluster_id, advertised, &raft, &channel)?);
+            controller = Some(start_controller(node, cluster_id, advertised, &raft)?);
             let own = ReplicaKey::new(config.node_id, identities.metadata_directory_id);
             warn_of_unexpected_voters(node, own, &raft, &loader);
         }
-        Ok(Self {
+        let plane = Self {
             raft,
             loader,
             controller,
             channel,
-        })
+        };
+        plane.join_unless_retired(node, identities);
+        Ok(plane)
+    }
+
+    /// A controller asks for its registration and its vote only once it knows that it is not retired. With
+    /// auto-join, it would otherwise remove a later node with its id from the voters.
+    fn join_unless_retired(&self, node: &NodeEnvironment, identities: &LogDirIdentities) {
+        let Some(controller) = self.controller.clone() else {
+            return;
+        };
+        let (raft, loader, fatal) = (self.raft.clone(), self.loader.clone(), node.fatal.clone());
+        let (channel, directories) = (self.channel.with_own_connection(), directories_of(identities));
+        let joins = node.config.controller_quorum_auto_join_enable;
+        node.control.spawn(async move {
+            if !first_image(loader.published_offset()).await {
+                return;
+            }
+            if let Some(refusal) = refusal_of_retired(&raft, &loader, &directories) {
+                return fatal.end(&refusal);
+            }
+            if joins {
+                raft.enable_auto_join();
+            }
+            drop((raft, loader));
+            controller.keep_registered(channel).await;
+        });
+    }
+
+    /// The controller would refuse the broker too, but its response has no room for the reason.
+    pub(super) fn check_not_retired(&self, identities: &LogDirIdentities) -> Result<(), ServerError> {
+        let refusal = refusal_of_retired(&self.raft, &self.loader, &directories_of(identities));
+        refusal.map_or(Ok(()), |refusal| Err(ServerError::Fatal(refusal)))
     }
 
     /// The broker needs the metadata before it registers, because it must claim each finalized feature level.
@@ -142,13 +176,23 @@ pub(super) async fn first_image(mut published_offset: watch::Receiver<i64>) -> b
     published_offset.wait_for(|offset| *offset >= 0).await.is_ok()
 }
 
-/// Starts the controller, with the tasks that keep it registered and that watch the brokers.
+fn directories_of(identities: &LogDirIdentities) -> Vec<Uuid> {
+    identities.directory_ids.iter().map(|(_, id)| *id).collect()
+}
+
+/// The quorum counts on a voter whose retirement was interrupted before its removal.
+fn refusal_of_retired(raft: &RaftClient, loader: &MetadataLoader, directories: &[Uuid]) -> Option<String> {
+    let id = raft.node_id();
+    (retired::keeps_out(&loader.cache().load(), id, directories) && !raft.is_voter())
+        .then(|| retired::refusal(id))
+}
+
+/// Starts the controller, with the task that watches the brokers.
 fn start_controller(
     node: &NodeEnvironment,
     cluster_id: String,
     advertised: &[Endpoint],
     raft: &RaftClient,
-    channel: &ControllerChannel,
 ) -> Result<ControllerService, ServerError> {
     let (config, control) = (&node.config, &node.control);
     let bootstrap_records =
@@ -168,7 +212,6 @@ fn start_controller(
         on_fatal: node.fatal.callback(),
     };
     let service = ControllerService::start(settings, raft.clone(), node.clock.clone(), control);
-    control.spawn(service.clone().keep_registered(channel.with_own_connection()));
     let (quorum, connector) = (raft.clone(), node.security.to_controllers.clone());
     let voters = move || quorum.voters();
     control.spawn(service.clone().watch_brokers(config.clone(), connector, voters));
@@ -193,21 +236,6 @@ fn warn_of_unexpected_voters(
         }
         if first_image(published).await
             && let Some(warning) = cluster_checks::voter_warning(&config, &own, &raft.voters())
-        {
-            warn!("{warning}");
-        }
-    });
-}
-
-fn warn_of_unenforced_acls(node: &NodeEnvironment, loader: &MetadataLoader) {
-    let (config, cache, published) = (
-        node.config.clone(),
-        loader.cache().clone(),
-        loader.published_offset(),
-    );
-    node.control.spawn(async move {
-        if first_image(published).await
-            && let Some(warning) = cluster_checks::unenforced_acls(&config, &cache.load())
         {
             warn!("{warning}");
         }

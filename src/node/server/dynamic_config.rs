@@ -16,7 +16,7 @@ use kavka_concepts::activity::changes::is_config_of_moves;
 use kavka_config::{CurrentConfig, KafkaConfig};
 use kavka_coordinator::group::GroupCoordinatorService;
 use kavka_log::LogManager;
-use kavka_metadata::{MetadataDelta, MetadataImage, MetadataPublisher, retention_of_brokers};
+use kavka_metadata::{MetadataDelta, MetadataImage, MetadataPublisher, notes, retention_of_brokers};
 use kavka_network::ConnectionLimits;
 use kavka_replica::ReplicaManager;
 use kavka_telemetry::complaints::Cause;
@@ -103,6 +103,10 @@ impl MetadataPublisher for DynamicConfigPublisher {
     }
 
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
+        let registry_topics = notes::registry_topics(self.current.file(), image);
+        if self.log_manager.set_registry_topics(&registry_topics) {
+            self.replica_manager.update_log_configs(image);
+        }
         let own_resource = ConfigResource::broker(self.current.file().node_id);
         let default_resource = ConfigResource::broker_default();
         let changed = delta.changed_configs();

@@ -181,6 +181,7 @@ impl Node {
             control.spawn(cluster_safeguards::end_without_authorizer(
                 self.environment.config.clone(),
                 self.plane.channel.clone(),
+                (self.broker.metadata.clone(), self.plane.loader.published_offset()),
                 self.environment.fatal.clone(),
             ));
             &self.listeners.advertised_controller
@@ -223,9 +224,11 @@ impl Node {
     async fn start_broker(&mut self) -> Result<(), ServerError> {
         let (broker, plane, config) = (&self.broker, &self.plane, &self.environment.config);
         plane.wait_for_first_image(config).await?;
+        plane.check_not_retired(&self.storage.identities)?;
         plane.check_features(config)?;
         cluster_safeguards::check_stored_classes(config, &broker.metadata.load())?;
         cluster_safeguards::check_authorizer(config, &plane.channel).await?;
+        cluster_safeguards::check_stored_acls(config, &broker.metadata.load())?;
         tiered_topics::check(config, &broker.metadata.load(), &*self.environment.disk)?;
         let logs = &self.storage.logs;
         // The registration carries this epoch, which is negative unless the last shutdown was clean.

@@ -80,6 +80,7 @@ struct NextStart {
 fn read_files(broker: &Broker, reread: Option<Reread>) -> Result<NextStart, ConfigError> {
     let file = reread.map_or_else(|| broker.config.without_dynamic(), |reread| reread())?;
     safeguards::check(&file)?;
+    cluster_safeguards::check_stored_acls(&file, &broker.metadata.image())?;
     if file.is_broker() {
         cluster_safeguards::check_stored_classes(&file, &broker.metadata.image())?;
     }
@@ -110,7 +111,18 @@ fn changes_in_the_way(broker: &Broker, running: &KafkaConfig, next: &KafkaConfig
             next.node_id
         ));
     }
-    for dir in running.log_dirs.iter().filter(|dir| !next.log_dirs.contains(dir)) {
+    // Nothing is lost with a directory that has failed, or that was drained.
+    let logs = broker.replica_manager.log_manager();
+    let dropped = logs
+        .log_dirs()
+        .iter()
+        .enumerate()
+        .filter(|(_, dir)| !next.log_dirs.contains(dir));
+    let has_logs = |index: usize| {
+        let content = logs.describe_log_dirs(None).swap_remove(index).content;
+        content.is_some_and(|content| !content.replicas.is_empty())
+    };
+    for (_, dir) in dropped.filter(|(index, _)| has_logs(*index)) {
         obstacles.push(format!(
             "log.dirs no longer names {}, so it would lack the logs there.",
             dir.display()
@@ -118,7 +130,8 @@ fn changes_in_the_way(broker: &Broker, running: &KafkaConfig, next: &KafkaConfig
     }
     let others = next.log_dirs.iter().filter(|dir| **dir != next.metadata_log_dir);
     for dir in others.chain([&next.metadata_log_dir]) {
-        if !dir.join(META_PROPERTIES_NAME).exists() {
+        // A node starts without a directory that it cannot read, but not with one that is unformatted.
+        if matches!(dir.join(META_PROPERTIES_NAME).try_exists(), Ok(false)) {
             obstacles.push(format!(
                 "{} has no {META_PROPERTIES_NAME}, so it is not formatted.",
                 dir.display()

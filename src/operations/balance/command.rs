@@ -90,6 +90,9 @@ impl<'a> Run<'a> {
                 "Nothing was changed. Add --execute to carry out this plan."
             );
         }
+        if plan.unmet.iter().any(|it| it.goal == Goal::Drain) {
+            fail!("The drain would not be complete.");
+        }
         Ok(())
     }
 

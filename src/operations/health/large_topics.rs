@@ -7,23 +7,21 @@ use super::diagnosis::DISK_SHARE_MAX;
 use super::overview::{BrokerAnswers, Retention};
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::admin::log_dirs::LogDir;
-use kavka_cluster_client::internal_retention::is_guarded;
-use kavka_concepts::ConfigResource;
 use kavka_concepts::node_report::TroubleKind;
-use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use kavka_concepts::{ConfigResource, OwnTopic};
 
 const TOPICS_OF_A_DISK_MAX: usize = 5;
 const KEYS: [&str; 3] = ["cleanup.policy", "remote.storage.enable", "segment.bytes"];
 
 /// The largest topics on this disk with their bytes there, the largest first. The cluster's own topics are
 /// left out, because their records must not be given up.
-pub(super) fn on_disk(directory: &LogDir) -> Vec<(&str, u64)> {
+pub(super) fn on_disk(directory: &LogDir, is_own: impl Fn(&str) -> bool) -> Vec<(&str, u64)> {
     let mut sizes = HashMap::<&str, u64>::new();
     for replica in &directory.replicas {
         let size = sizes.entry(&replica.partition.topic).or_default();
         *size = size.saturating_add(replica.size_bytes.max(0).cast_unsigned());
     }
-    sizes.retain(|topic, _| !is_guarded(topic) && *topic != REMOTE_LOG_METADATA_TOPIC);
+    sizes.retain(|topic, _| !is_own(topic));
     let mut sizes = Vec::from_iter(sizes);
     sizes.sort_by_key(|(topic, size)| (std::cmp::Reverse(*size), *topic));
     sizes.truncate(TOPICS_OF_A_DISK_MAX);
@@ -34,14 +32,17 @@ pub(super) fn on_disk(directory: &LogDir) -> Vec<(&str, u64)> {
 fn on_tight_disks(brokers: &BTreeMap<i32, BrokerAnswers>) -> Vec<&str> {
     let mut topics = Vec::new();
     for broker in brokers.values() {
-        let mut troubles = broker.report.iter().flatten().flat_map(|report| &report.troubles);
+        let reports = || broker.report.iter().flatten();
+        let is_own =
+            |topic: &str| OwnTopic::of(topic, reports().flat_map(|it| &it.registry_topics)).is_some();
+        let mut troubles = reports().flat_map(|report| &report.troubles);
         let has_full_disk = troubles.any(|trouble| matches!(trouble.kind, TroubleKind::DiskFull { .. }));
         let tight = broker
             .log_dirs
             .iter()
             .flatten()
             .filter(|directory| has_full_disk || directory.used_share() >= Some(DISK_SHARE_MAX));
-        topics.extend(tight.flat_map(on_disk).map(|(topic, _)| topic));
+        topics.extend(tight.flat_map(|it| on_disk(it, is_own)).map(|(topic, _)| topic));
     }
     topics.sort_unstable();
     topics.dedup();

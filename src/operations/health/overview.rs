@@ -18,8 +18,8 @@ use kavka_cluster_client::admin::registrations::Registrations;
 use kavka_cluster_client::admin::replica_sets::{ReplicaSet, VOTER_PATIENCE};
 use kavka_cluster_client::mirror_state::STATE_TOPIC;
 use kavka_cluster_client::{ClusterError, ClusterResult, Metadata, Node};
-use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::{NodeReport, TroubleKind};
+use kavka_concepts::{OwnTopic, TopicPartition};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::{GROUP_METADATA_TOPIC, is_internal};
 
@@ -537,6 +537,10 @@ impl Overview {
     pub(crate) fn reports(&self) -> impl Iterator<Item = &NodeReport> {
         let of_brokers = self.brokers.values().flat_map(|broker| &broker.report);
         of_brokers.chain(&self.controller_report)
+    }
+
+    pub(crate) fn own_topic(&self, topic: &str) -> Option<OwnTopic> {
+        OwnTopic::of(topic, self.reports().flat_map(|report| &report.registry_topics))
     }
 
     /// The nodes that store no metadata for lack of room, each with the directory of its metadata log.

@@ -1,5 +1,5 @@
 //! `kavka restart-check`: can a node stop now, without costing a partition its min ISR or the quorum its
-//! majority? Whatever cannot be seen makes the answer no.
+//! majority, and would it start again? Whatever cannot be seen of the cluster makes the answer no.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -76,8 +76,14 @@ async fn run(call: &Call) -> ToolResult {
     let obstacles = obstacles_to_start(&cluster, node).await;
     let mut document = verdict.json();
     document["start_obstacles"] = json!(obstacles);
+    let would_come_back = obstacles.as_ref().is_none_or(Vec::is_empty);
+    document["can_stop"] = json!(verdict.can_stop() && would_come_back);
     match call.out.is_json() {
         true => call.out.json(&document),
+        false if verdict.can_stop() && !would_come_back => {
+            call.out
+                .line(&format!("The cluster can do without node {node} for now."));
+        }
         false => call.out.line(&verdict.lines().join("\n")),
     }
     if obstacles.is_none() && verdict.can_stop() {
@@ -87,12 +93,13 @@ async fn run(call: &Call) -> ToolResult {
     }
     for obstacle in obstacles.iter().flatten() {
         call.out
-            .warn(&format!("Node {node} may not come back. {obstacle}"));
+            .note(&format!("Node {node} may not come back. {obstacle}"));
     }
-    if verdict.can_stop() {
-        Ok(())
-    } else {
-        Err(ToolError::Exit(1))
+    match (verdict.can_stop(), would_come_back) {
+        (true, true) => Ok(()),
+        // Whoever stops the node to repair or replace it can tell this from the other case.
+        (true, false) => Err(ToolError::Exit(2)),
+        (false, _) => Err(ToolError::Exit(1)),
     }
 }
 
@@ -103,7 +110,12 @@ async fn obstacles_to_start(cluster: &Cluster, node: i32) -> Option<Vec<String>>
         Some(broker) => cluster.only_at(broker.address),
         None => cluster.clone(),
     };
-    asked.rehearse(node).await.ok()?
+    let obstacles = asked.rehearse(node).await.ok()??;
+    if obstacles.is_empty() {
+        return Some(obstacles);
+    }
+    // The node gives its connections little time, and one slow moment must not stop a roll.
+    Some(asked.rehearse(node).await.ok().flatten().unwrap_or(obstacles))
 }
 
 /// Asks again while time is left and waiting can change the answer. It prints each new reason to wait.

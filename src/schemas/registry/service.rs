@@ -17,6 +17,7 @@ use super::cluster::{Appended, Identity, Member, Store, TopicSettings, Writer};
 use super::error::{Code, RegistryResult};
 use super::state::State;
 use kavka_cluster_client::{ClientSettings, Cluster};
+use kavka_concepts::OwnTopic;
 use kavka_concepts::activity::changes::Deed;
 use kavka_concepts::node_report::REGISTRY_CLIENT_ID;
 use kavka_io::clock::Clock;
@@ -59,7 +60,7 @@ impl RegistrySettings {
     pub fn new(identity: Identity) -> Self {
         Self {
             topic: TopicSettings {
-                name: "_schemas".to_owned(),
+                name: OwnTopic::Schemas.usual_name().to_owned(),
                 replication_factor: 3,
                 may_have_fewer_replicas: true,
                 may_be_created: true,

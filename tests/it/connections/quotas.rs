@@ -47,13 +47,86 @@ fn quota_holds_after_a_restart_and_a_muted_connection_does_not_delay_the_shutdow
     set_for_default_user(&mut client, "producer_byte_rate", 1.0);
     for _ in 0..2 {
         let response = client.call(9, &produce_request("t", 0, -1, large_batch(10_000)));
-        assert!(response.throttle_time_ms > 9_000_000);
+        assert_eq!(response.throttle_time_ms, 55_000);
         assert!(is_kept_waiting(&mut client));
         node.terminate();
         assert!(!node.output().contains("still busy"));
         node.start_again();
         client = Client::connect(node.address());
     }
+}
+
+#[test]
+fn corrected_quota_of_any_kind_ends_a_long_pause() {
+    let node = Node::start(&[]);
+    let mut admin = Client::connect(node.address());
+    topic::create(&mut admin, "t", 1, &[]);
+    let create = CreateTopicsRequest::default()
+        .with_timeout_ms(30_000)
+        .with_topics(vec![topic::creatable("wide", 20, &[])]);
+    let uses: [(_, _, &dyn Fn(&mut Client) -> i32); 3] = [
+        ("producer_byte_rate", 1.0, &|it| {
+            it.call(9, &produce_request("t", 0, -1, large_batch(10_000)))
+                .throttle_time_ms
+        }),
+        ("consumer_byte_rate", 1.0, &|it| {
+            it.call(12, &fetch_request("t", 0, 0, 0)).throttle_time_ms
+        }),
+        ("controller_mutation_rate", 0.001, &|it| {
+            it.call(5, &create).throttle_time_ms
+        }),
+    ];
+    for (key, limit, throttle_time_ms) in uses {
+        let mut client = Client::connect(node.address());
+        set_for_default_user(&mut admin, key, limit);
+        assert_eq!(throttle_time_ms(&mut client), 55_000, "{key}");
+        assert!(is_kept_waiting(&mut client), "{key}");
+        set_for_default_user(&mut admin, key, 1e9);
+        client.receive_frame();
+    }
+}
+
+#[test]
+fn quota_holds_beyond_the_announced_pause_and_a_client_that_obeys_is_always_answered() {
+    let node = Node::start(&[
+        ("kavka.quota.throttle.time.max.ms", "1000"),
+        ("quota.window.num", "2"),
+    ]);
+    let [mut java, mut other] = [(); 2].map(|()| Client::connect(node.address()));
+    topic::create(&mut java, "t", 1, &[]);
+    let introduction = ApiVersionsRequest::default()
+        .with_client_software_name(StrBytes::from_static_str("apache-kafka-java"))
+        .with_client_software_version(StrBytes::from_static_str("4.4.0"));
+    java.call(3, &introduction);
+    set_for_default_user(&mut java, "producer_byte_rate", 1000.0);
+    // This is worth five seconds, of which the window forgives one.
+    let (request, began) = (produce_request("t", 0, -1, large_batch(5000)), Instant::now());
+    let mut errors = Vec::new();
+    while errors.iter().filter(|error| **error == ErrorCode::None).count() < 2 {
+        let response = java.call(9, &request);
+        errors.push(ErrorCode::from_code(
+            response.responses[0].partition_responses[0].error_code,
+        ));
+        assert!((1..=1000).contains(&response.throttle_time_ms), "{response:?}");
+        std::thread::sleep(Duration::from_millis(response.throttle_time_ms as u64));
+    }
+    assert!(began.elapsed() >= Duration::from_millis(4500));
+    errors.dedup();
+    assert_eq!(
+        errors,
+        [
+            ErrorCode::None,
+            ErrorCode::ThrottlingQuotaExceeded,
+            ErrorCode::None
+        ]
+    );
+    assert_eq!(topic::read_all(node.address(), "t", 0).len(), 2);
+    // Another client might give its records up after that error, so it stays muted instead.
+    let began = Instant::now();
+    for _ in 0..2 {
+        assert_eq!(produce(&mut other, "t", 0, large_batch(3000)).map(drop), Ok(()));
+    }
+    assert!(began.elapsed() >= Duration::from_secs(2));
 }
 
 #[test]

@@ -30,7 +30,7 @@ use crate::support::node::{Node, PATIENCE};
 /// Somebody with a shell in which `kavka` is the binary under test.
 pub struct Operator {
     /// The flags that lead to the cluster.
-    connection: String,
+    pub connection: String,
     /// Further flags of `kavka status`.
     flags: String,
     home: TempDir,

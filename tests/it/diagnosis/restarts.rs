@@ -7,14 +7,15 @@ use crate::security::sasl::{scram_cluster, set_password};
 use crate::support::cluster::{CONTROLLER_ID, Cluster};
 use crate::support::node::{Node, wait_until};
 
-/// The warnings of `kavka restart-check`, which must allow the stop all the same.
-fn warnings(operator: &Operator, id: i32) -> String {
+/// The obstacles to a start that `kavka restart-check` names. It must fail if and only if there is one.
+fn obstacles(operator: &Operator, id: i32) -> String {
     let flags = format!("--node {id} --wait 60 --accept-no-spare --output json");
     let (code, stdout, stderr) =
         operator.shell(&format!("kavka restart-check {} {flags}", operator.connection));
     let document: Value = serde_json::from_str(&stdout).unwrap();
-    assert!(code == 0 && document["can_stop"] == true, "{stdout}{stderr}");
     let obstacles = document["start_obstacles"].as_array().unwrap();
+    assert_eq!(code, if obstacles.is_empty() { 0 } else { 2 }, "{stdout}{stderr}");
+    assert_eq!(document["can_stop"], obstacles.is_empty());
     assert!(obstacles.iter().all(|it| stderr.contains(it.as_str().unwrap())));
     Value::from(obstacles.clone()).to_string()
 }
@@ -28,7 +29,7 @@ fn with_line<T>(node: &Node, line: &str, look: impl FnOnce() -> T) -> T {
 }
 
 #[test]
-fn restart_check_warns_of_a_file_with_which_a_broker_or_a_controller_would_not_start() {
+fn restart_check_fails_for_a_file_with_which_a_broker_or_a_controller_would_not_start() {
     let mut cluster = Cluster::with_own_controller(1, &[]);
     let operator = Operator::at(cluster.node(1));
     let tls =
@@ -42,27 +43,41 @@ fn restart_check_warns_of_a_file_with_which_a_broker_or_a_controller_would_not_s
         (1, no_voters, "could not connect to the controllers"),
         (CONTROLLER_ID, no_voters, "needs controller.quorum.voters"),
     ] {
-        assert_eq!(warnings(&operator, id), "[]");
-        let seen = with_line(cluster.node(id), line, || warnings(&operator, id));
+        assert_eq!(obstacles(&operator, id), "[]");
+        let seen = with_line(cluster.node(id), line, || obstacles(&operator, id));
         assert!(seen.contains(words), "{line}: {seen}");
     }
 }
 
 #[test]
-fn restart_check_warns_of_a_password_that_the_cluster_no_longer_takes() {
+fn restart_check_fails_for_a_password_that_the_cluster_no_longer_takes() {
     let (cluster, _ports) = scram_cluster(&[]);
     let mut cluster = cluster.started();
     let operator = Operator::at(cluster.node(1));
-    assert_eq!(warnings(&operator, 2), "[]");
+    assert_eq!(obstacles(&operator, 2), "[]");
     operator.run(
         "configs",
         "--alter --user admin --add-config 'SCRAM-SHA-512=[password=second-secret]'",
     );
     wait_until("the old password is refused", || {
-        warnings(&operator, 2).contains("login at")
+        obstacles(&operator, 2).contains("login at")
     });
     set_password(cluster.node(2), "second-secret");
-    wait_until("the new one is taken", || warnings(&operator, 2) == "[]");
+    wait_until("the new one is taken", || obstacles(&operator, 2) == "[]");
+}
+
+#[test]
+fn restart_check_lets_a_directory_go_only_if_it_is_empty() {
+    let mut node = Node::new(Vec::new(), &[]);
+    let [first, second] =
+        ["first", "second"].map(|name| node.data().with_file_name(name).display().to_string());
+    node.configure(&[("log.dirs", &format!("{first},{second}"))]);
+    node.start_again();
+    let operator = Operator::at(&node);
+    let without_second = || with_line(&node, &format!("log.dirs={first}"), || obstacles(&operator, 1));
+    assert_eq!(without_second(), "[]");
+    operator.run("topics", "--create --topic orders --partitions 4");
+    wait_until("it has logs", || without_second().contains("no longer names"));
 }
 
 #[test]

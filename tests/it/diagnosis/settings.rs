@@ -74,14 +74,17 @@ fn stored_configs_without_effect_are_named_until_they_are_deleted() {
 #[test]
 fn key_in_the_file_of_the_wrong_role_is_named_until_the_deciding_node_agrees() {
     let mut cluster = Cluster::formatted(&[(1, "broker"), (2, "controller")], &[("num.partitions", "3")]);
-    let of_broker = [("delete.topic.enable", "false"), ("min.insync.replicas", "2")];
+    let of_broker = [
+        ("auto.leader.rebalance.enable", "false"),
+        ("min.insync.replicas", "2"),
+    ];
     cluster.node(1).configure(&of_broker);
     cluster
         .node(2)
         .configure(&[("auto.create.topics.enable", "false")]);
     let mut cluster = cluster.started();
     for words in [
-        "delete.topic.enable=false is overruled by the active controller's value true",
+        "auto.leader.rebalance.enable=false is overruled by the active controller's value true",
         "min.insync.replicas=2 in the file is overruled by the stored min.insync.replicas=1",
         "auto.create.topics.enable=false, which does not apply to this broker",
     ] {

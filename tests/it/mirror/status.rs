@@ -236,9 +236,13 @@ fn copied_transactions_and_positions_are_findings_only_without_the_mark() {
     let cut = json!({ "version": 1, "partitions": [{ "topic": "clicks", "partition": 0, "offset": 1 }] });
     operator.run("delete-records", &format!("--offset-json-file <(echo '{cut}')"));
     let hangs = || {
-        operator
-            .run("transactions", "find-hanging --broker-id 1")
-            .contains("orders")
+        let line = format!(
+            "kavka transactions {} find-hanging --broker-id 1",
+            operator.connection
+        );
+        let (code, stdout, _) = operator.shell(&line);
+        assert_eq!(code, if stdout.contains("orders") { 2 } else { 0 });
+        code == 2
     };
     assert!(!hangs());
     operator.waits_for("the marks alone", |_, it| {

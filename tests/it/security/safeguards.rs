@@ -30,7 +30,7 @@ fn assert_restart_check_names(node: &Node, id: i32, words: &str) {
         node.address(),
         &format!("restart-check --node {id} --accept-no-spare"),
     );
-    assert!(printed.stderr.contains(words), "{}", printed.stderr);
+    assert!(printed.code == 2 && printed.stderr.contains(words), "{printed:?}");
 }
 
 #[test]
@@ -88,6 +88,96 @@ fn combined_nodes_switch_authorization_on_and_off_by_a_roll() {
     }
     restart_with(cluster.node(1), &[(UNENFORCED_ALLOWED, "false")]);
     cluster.create_topic("orders", &[&[1, 2, 3]], &[]);
+}
+
+fn add_acl(node: &Node) {
+    let printed = tool::run(
+        node.address(),
+        "acls --add --deny-principal User:app --topic cards",
+    );
+    assert_eq!(printed.code, 0, "{printed:?}");
+}
+
+#[test]
+fn sole_node_ignores_stored_acls_only_if_it_is_told_to() {
+    let mut node = Node::start(&AUTHORIZER);
+    add_acl(&node);
+    node.configure(&[(CLASS_NAME, "")]);
+    assert_restart_check_names(&node, 1, "The cluster has ACLs");
+    node.terminate();
+    node.launch();
+    node.wait_for_failure("The cluster has ACLs");
+    node.configure(&[(UNENFORCED_ALLOWED, "true")]);
+    node.start_again();
+    // No request shows these ACLs now, and a takeover must know of them all the same.
+    let flags = format!("--bootstrap-server {}", node.address());
+    assert_check(&node, &flags, 0, &["No broker enforces ACLs"]);
+    node.configure(&[(UNENFORCED_ALLOWED, "false")]);
+    assert_check(&node, &flags, 1, &["The cluster has ACLs"]);
+}
+
+#[test]
+fn first_acl_stops_no_running_broker_but_the_start_of_a_controller_without_an_authorizer() {
+    let mut cluster = Cluster::with_own_controller(1, &[]);
+    restart_with(cluster.node(CONTROLLER_ID), &AUTHORIZER);
+    let broker = cluster.node(1);
+    add_acl(broker);
+    wait_until("status names the broker", || {
+        tool::run(broker.address(), "status --timeout 5")
+            .stdout
+            .contains("The cluster has ACLs")
+    });
+    topic::create(&mut Client::connect(broker.address()), "orders", 1, &[]);
+    let controller = cluster.node(CONTROLLER_ID);
+    controller.terminate();
+    controller.configure(&[(CLASS_NAME, "")]);
+    controller.launch();
+    controller.wait_for_failure("The cluster has ACLs");
+}
+
+#[test]
+fn ban_on_deletions_in_the_file_of_any_broker_holds_until_it_is_lifted() {
+    const KEY: &str = "delete.topic.enable";
+    for brokers in [1, 2] {
+        let mut cluster = Cluster::with_own_controller(brokers, &[]);
+        restart_with(cluster.node(1), &[(KEY, "false")]);
+        cluster.create_topic("orders", &[&[1]], &[]);
+        let address = cluster.node(brokers).address();
+        let refused = tool::run(address, "topics --delete --topic orders");
+        let names_broker = refused.stdout.contains("broker 1 has delete.topic.enable=false");
+        assert!(refused.code == 1 && names_broker, "{refused:?}");
+        restart_with(cluster.node(1), &[(KEY, "true")]);
+        assert_eq!(tool::run(address, "topics --delete --topic orders").code, 0);
+    }
+}
+
+#[test]
+fn topic_of_the_registry_outlasts_its_retention_under_any_name_and_on_every_broker() {
+    let mut cluster = Cluster::with_own_controller(
+        2,
+        &[
+            ("log.retention.check.interval.ms", "100"),
+            ("log.initial.task.delay.ms", "0"),
+        ],
+    );
+    cluster.create_topic("contracts", &[&[2]], &[("retention.ms", "1")]);
+    restart_with(cluster.node(1), &[("kavka.schema.registry.topic", "contracts")]);
+    cluster.create_topic("orders", &[&[2]], &[("retention.ms", "1")]);
+    let address = cluster.node(2).address();
+    let start_of = |name| tool::run(address, &format!("get-offsets --time earliest --topic {name}")).stdout;
+    // The second round of retention shows that the first has visited all logs.
+    for round in 1..=2 {
+        for name in ["contracts", "orders"] {
+            let batch = || topic::batch(None, &["record".to_owned()]);
+            wait_until("it is written", || {
+                topic::produce(&mut Client::connect(address), name, 0, batch()).is_ok()
+            });
+        }
+        wait_until("the other topic is emptied", || {
+            start_of("orders") == format!("orders:0:{round}\n")
+        });
+    }
+    assert_eq!(start_of("contracts"), "contracts:0:0\n");
 }
 
 #[test]

@@ -244,13 +244,9 @@ fn restart_check_reads_a_mounted_file_anew() {
     let node = ImageNode::start(0, "broker,controller", &port, &variables, &[]);
     wait_until("the node is healthy", || node.is_healthy());
     let operator = Operator::with_connection(&format!("--bootstrap-server 127.0.0.1:{}", node.broker_port));
-    let check = || {
-        operator.run(
-            "restart-check",
-            "--node 0 --wait 30 --accept-no-spare --output json",
-        )
-    };
-    assert!(check().contains(r#""start_obstacles":[]"#));
+    let flags = "--node 0 --wait 30 --accept-no-spare --output json";
+    let check = || operator.shell(&format!("kavka restart-check {} {flags}", operator.connection));
+    assert!(matches!(check(), (0, stdout, _) if stdout.contains(r#""start_obstacles":[]"#)));
     std::fs::write(&file, "count=many").unwrap();
-    assert!(check().contains("num.partitions"));
+    assert!(matches!(check(), (2, stdout, _) if stdout.contains("num.partitions")));
 }

@@ -1,12 +1,15 @@
 //! The exit code of a tool tells a script whether its work is complete.
 
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+
 use kavka_protocol::messages::{EndTxnRequest, InitProducerIdRequest, ProducerId, TransactionalId};
 use kavka_record::{BatchBuilder, BatchOptions};
 use serde_json::{Value, json};
 
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
-use crate::support::node::{Node, wait_until};
+use crate::support::node::{Node, kavka_command, wait_until};
 use crate::support::{tool, topic};
 
 const PRODUCE_THAT_ADDS: i16 = 12;
@@ -46,6 +49,74 @@ fn failure_gives_the_exit_code_1_except_under_the_name_of_kafkas_script() {
     }
     let idle = tool::run(node.address(), "console-consumer --topic orders --timeout-ms 100");
     assert_eq!(idle.code, 0, "{idle:?}");
+}
+
+#[test]
+fn verification_fails_for_a_plan_that_was_not_carried_out() {
+    let node = Node::start(&[]);
+    topic::create(&mut Client::connect(node.address()), "orders", 1, &[]);
+    let path = node.data().with_file_name("plan");
+    for (broker, codes) in [(1, (0, 0)), (2, (2, 0))] {
+        let plan =
+            json!({"version": 1, "partitions": [{"topic": "orders", "partition": 0, "replicas": [broker]}]});
+        std::fs::write(&path, plan.to_string()).unwrap();
+        let line = format!(
+            "reassign-partitions --verify --preserve-throttles --reassignment-json-file {}",
+            path.display()
+        );
+        let [own, stock] =
+            ["", "kafka-"].map(|name| tool::run(node.address(), &format!("{name}{line}")).code);
+        assert_eq!((own, stock), codes);
+    }
+}
+
+#[test]
+fn dump_log_fails_for_damage_and_for_nothing_else() {
+    let mut node = Node::start(&[]);
+    let mut client = Client::connect(node.address());
+    topic::create(&mut client, "orders", 1, &[("index.interval.bytes", "1")]);
+    for _ in 0..3 {
+        topic::produce(
+            &mut client,
+            "orders",
+            0,
+            topic::batch(None, &["a".to_owned(), "b".to_owned()]),
+        )
+        .unwrap();
+    }
+    node.terminate();
+    let codes = |path: &Path| {
+        let own = kavka_command(&[Path::new("dump-log"), path]).output();
+        let stock = kavka_command(&[Path::new("--files"), path])
+            .arg0("kafka-dump-log.sh")
+            .output();
+        [own, stock].map(|it| it.unwrap().status.code().unwrap())
+    };
+    let folder = node.data().join("orders-0");
+    for (name, damaged_byte) in [
+        ("00000000000000000000.log", 70),
+        ("00000000000000000000.index", 3),
+        ("00000000000000000000.timeindex", 7),
+        ("00000000000000000006.snapshot", 3),
+    ] {
+        let path = folder.join(name);
+        let sound = std::fs::read(&path).unwrap();
+        assert_eq!(codes(&path), [0, 0], "{name}");
+        let mut damaged = sound.clone();
+        damaged[damaged_byte] ^= 1;
+        std::fs::write(&path, damaged).unwrap();
+        assert_eq!(codes(&path), [1, 0], "{name}");
+        // The index of an active segment may be all zeros, whereas a segment must not be torn.
+        let (other, code) = if name.ends_with("index") {
+            (vec![0; 240], 0)
+        } else {
+            (sound[..sound.len() - 1].to_vec(), 1)
+        };
+        std::fs::write(&path, other).unwrap();
+        assert_eq!(codes(&path), [code, 0], "{name}");
+        std::fs::write(&path, sound).unwrap();
+    }
+    assert_eq!(codes(&folder.join("partition.metadata")), [1, 0]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 """transactions, on open, ended and hanging transactions that raw requests have made."""
 
 import functools
+import json
 import time
 from typing import Any
 
@@ -113,7 +114,10 @@ def hanging(it: Comparison) -> None:
     abort = f"transactions @B abort --topic {TOPIC} --partition"
 
     def found() -> list[tuple[int, int]]:
-        return sorted((each["partition"], each["producer_id"]) for each in it.json(find)["transactions"])
+        outcome = it.kavka(f"{find} --output json")
+        listed = json.loads(outcome.stdout)["transactions"]
+        assert outcome.code == (2 if listed else 0), outcome
+        return sorted((each["partition"], each["producer_id"]) for each in listed)
 
     def hang(partition: int, producer_id: int) -> bool:
         return not produce(it, "txn-x", partition, producer_id, 3)["errorCode"]

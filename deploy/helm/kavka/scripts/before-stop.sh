@@ -49,9 +49,10 @@ wait_for_turn() {
   done
 }
 
-# Sets `verdict` to the reason. A partition without a spare replica pauses whenever its node stops.
+# Sets `verdict` to the reason. A partition without a spare replica pauses whenever its node stops. The exit
+# code 2 speaks only of this pod's files, and the next pod gets new ones.
 can_stop() {
-  verdict=$(kavka restart-check --node "$NODE_ID" --accept-no-spare 2>&1)
+  verdict=$(kavka restart-check --node "$NODE_ID" --accept-no-spare 2>&1) || (($? == 2))
 }
 
 # True if the pods have had the same addresses for SETTLE seconds. This pod's own cache of DNS may still have

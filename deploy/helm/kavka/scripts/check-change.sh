@@ -124,7 +124,10 @@ fi
 if [ -z "$patience" ]; then exit 0; fi
 deadline=$((SECONDS + patience))
 for id in $(printf '%s\n' "$holders" "$voters" | sort -u); do
-  if ! kavka restart-check --node "$id" --accept-no-spare --wait $((deadline > SECONDS ? deadline - SECONDS : 0)); then
+  # The exit code 2 speaks only of the pod's present files, which the upgrade replaces.
+  kavka restart-check --node "$id" --accept-no-spare --wait $((deadline > SECONDS ? deadline - SECONDS : 0)) &&
+    code=0 || code=$?
+  if ((code != 0 && code != 2)); then
     echo "Refused: node $id could not restart now. If this upgrade is the cure, set upgradeCheck.restart=false. $repair"
     exit 1
   fi

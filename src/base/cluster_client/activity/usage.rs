@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::{Coverage, GroupTie};
-use crate::{Metadata, Topic, internal_retention};
+use crate::{Metadata, Topic};
+use kavka_concepts::OwnTopic;
 use kavka_concepts::activity::clients::{Application, ApplicationId, NodeClients, TopicUse, Traffic};
 
 #[derive(Debug, Default)]
@@ -15,6 +16,8 @@ pub struct Usage {
     topics: Vec<TopicUse>,
     /// By topic, and then by group.
     pub(super) groups: BTreeMap<String, BTreeMap<String, GroupTie>>,
+    /// The topics that it covers, or none if it covers all.
+    pub(super) asked_topics: Vec<String>,
     pub coverage: Coverage,
     /// The time by the brokers' clocks, which also give all other times.
     pub now_ms: i64,
@@ -109,7 +112,12 @@ impl Usage {
 
     /// The topics that no member of a group holds and that no client was seen to write or read since
     /// `since_ms`, and how far back that is known. The groups must have been added.
-    pub fn idle_topics(&self, metadata: &Metadata, since_ms: i64) -> (Vec<TopicUse>, Coverage) {
+    pub fn idle_topics(
+        &self,
+        metadata: &Metadata,
+        registry_topics: &[String],
+        since_ms: i64,
+    ) -> (Vec<TopicUse>, Coverage) {
         let complete_since_ms = self.last_start_ms.max(since_ms);
         // Nothing can be said of a topic whose leader has not answered.
         let is_covered = |topic: &Topic| {
@@ -121,7 +129,7 @@ impl Usage {
         let idle = metadata
             .known_topics()
             // The cluster needs its own topics even if no client touches them.
-            .filter(|(name, topic)| !internal_retention::is_needed_by_cluster(name) && is_covered(topic))
+            .filter(|(name, topic)| OwnTopic::of(name, registry_topics).is_none() && is_covered(topic))
             .filter(|(name, _)| self.groups_of(name).all(|(_, tie)| *tie != GroupTie::Member))
             .map(|(name, _)| match find(&self.topics, name) {
                 Some(used) => used.clone(),

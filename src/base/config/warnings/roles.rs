@@ -76,7 +76,9 @@ fn controller_keys_in(config: &KafkaConfig) -> impl Iterator<Item = (&'static Co
         .filter_map(|name| {
             let is_own =
                 config.dynamic_broker().contains_key(name) || !config.dynamic_default().contains_key(name);
-            let text = config.original(name).filter(|_| is_own)?;
+            // Any broker's ban on deletions holds, whatever the controller has.
+            let is_ban = name == "delete.topic.enable" && config.is_broker() && !config.delete_topic_enable;
+            let text = config.original(name).filter(|_| is_own && !is_ban)?;
             Some((ConfigDefinition::broker().get(name)?, text))
         })
 }

@@ -21,6 +21,7 @@ pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 pub const RETENTION_MS: &str = "log.retention.ms";
 pub(crate) const RETENTION_BYTES: &str = "log.retention.bytes";
 pub const CLEANUP_POLICY: &str = "log.cleanup.policy";
+const DELETE_TOPIC_ENABLE: &str = "delete.topic.enable";
 const REGISTRY_TOPIC: &str = "kavka.schema.registry.topic";
 /// A summary leaves out the retention of a file that sets none.
 pub const DEFAULT_RETENTION_MS: i64 = 7 * 24 * 3_600_000;
@@ -72,9 +73,11 @@ pub fn summarize(file: &KafkaConfig) -> String {
         (RETENTION_BYTES, log.retention_bytes.to_string()),
         (CLEANUP_POLICY, log.cleanup_policy.join(",")),
         (REGISTRY_TOPIC, file.get(REGISTRY_TOPIC).unwrap_or_default()),
+        (DELETE_TOPIC_ENABLE, file.delete_topic_enable.to_string()),
     ];
     let set = values.iter().filter(|(key, _)| match *key {
         RETENTION_MS => sets_retention_time(file),
+        DELETE_TOPIC_ENABLE => !file.delete_topic_enable,
         _ => file.original(key).is_some(),
     });
     Vec::from_iter(set.map(|(key, value)| format!("{key}={value}"))).join(";")
@@ -104,6 +107,19 @@ pub fn registry_topics(file: &KafkaConfig, image: &MetadataImage) -> Vec<String>
     let own = file.original(REGISTRY_TOPIC).map(|name| name.trim().to_owned());
     let of_brokers = summaries(image).filter_map(|(_, summary)| value_in::<String>(summary, REGISTRY_TOPIC));
     of_brokers.chain(own).collect()
+}
+
+/// A registered broker whose file forbids the deletion of topics.
+pub fn broker_that_bans_deletions(image: &MetadataImage) -> Option<i32> {
+    let mut registered = summaries(image).filter(|(id, _)| image.cluster.brokers.contains_key(id));
+    let (id, _) = registered.find(|(_, summary)| value_in(summary, DELETE_TOPIC_ENABLE) == Some(false))?;
+    Some(id)
+}
+
+/// True if the summary names a safeguard that the controller must apply.
+pub fn has_safeguard(summary: &[u8]) -> bool {
+    let has = |key| value_in::<String>(&String::from_utf8_lossy(summary), key).is_some();
+    has(DELETE_TOPIC_ENABLE) || has(REGISTRY_TOPIC)
 }
 
 pub fn value_in<T: FromStr>(summary: &str, key: &str) -> Option<T> {

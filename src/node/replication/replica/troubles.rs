@@ -8,12 +8,11 @@ use std::time::Duration;
 
 use super::isr::handover::STALL_MS_MIN;
 use super::{Partition, ReplicaManager};
-use kavka_concepts::copy_append::{MIRROR_STATE_TOPIC, PRODUCER_ID_SHIFT};
+use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
 use kavka_concepts::node_report::{Delays, TroubleKind};
 use kavka_concepts::trouble_list::TroubleList;
 use kavka_log::label_of;
 use kavka_metadata::MetadataDelta;
-use kavka_protocol::internal_topics::is_internal;
 
 /// How long a look at a log's transactions waits for a write to end.
 const LOG_PATIENCE: Duration = Duration::from_millis(20);
@@ -37,9 +36,7 @@ impl ReplicaManager {
     /// Such a topic soon comes back empty, and then nothing else shows the loss.
     pub(super) fn note_deleted_internal_topics(&self, delta: &MetadataDelta) {
         for topic in delta.topics_delta().deleted_topics() {
-            if is_internal(&topic.name) || ["_schemas", MIRROR_STATE_TOPIC].contains(&&*topic.name) {
-                self.log_manager().note_deleted_internal_topic(&topic.name);
-            }
+            self.log_manager().note_deleted_topic(&topic.name);
         }
     }
 

@@ -32,7 +32,7 @@ use kavka_coordinator::transaction::{LocalMarkerWriter, TransactionCoordinatorSe
 use kavka_io::clock::Clock;
 use kavka_metadata::MetadataCache;
 use kavka_protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
-use kavka_quota::{ClientQuotas, MutationQuota, Mute, QuotaClient, QuotaType, Throttle};
+use kavka_quota::{ClientQuotas, LongPause, MutationQuota, Mute, QuotaClient, QuotaType, Throttle};
 use kavka_raft::RaftClient;
 use kavka_replica::{PartitionKey, ProducerIdManager, ReplicaManager};
 use kavka_security::Principal;
@@ -137,6 +137,12 @@ impl ClientInformation {
         let (name, version) = (&self.software_name, &self.software_version);
         name.contains("rdkafka") || name.starts_with("confluent-kafka-") || version.contains("rdkafka")
     }
+
+    /// True for the producers that keep a throttle time by themselves, and send a batch again after
+    /// THROTTLING_QUOTA_EXCEEDED: Java's and franz-go's.
+    pub(crate) fn pauses_and_retries(&self) -> bool {
+        matches!(&*self.software_name, "apache-kafka-java" | "kgo")
+    }
 }
 
 /// The id of the connection without a socket, by which a node's broker reaches its own controller. Requests
@@ -160,6 +166,8 @@ pub struct ConnectionContext {
     /// A pause in reading, set by a request that is above a quota. The network takes it before it reads the
     /// next request.
     pub mute: Mutex<Option<Mute>>,
+    /// While this pause lasts, the Produce requests of the connection are refused.
+    pub long_pause: Mutex<Option<LongPause>>,
     /// Set by the first BrokerHeartbeat request. Dropping the value tells the controller that the connection
     /// has closed.
     pub heartbeats: OnceLock<HeartbeatConnection>,
@@ -396,21 +404,24 @@ impl RequestContext {
         }
     }
 
-    /// Returns `None` unless the request creates or deletes partitions and a quota for mutations is set. From
-    /// `first_strict_version` on, a request above the quota is refused. Requests of older versions are only
-    /// throttled (KIP-599).
-    pub(super) fn mutation_quota(&self) -> Option<Arc<MutationQuota>> {
+    /// Returns `None` unless the request creates or deletes partitions. A strict one is refused above the
+    /// quota, whereas one of an older version is only throttled (KIP-599).
+    pub(super) fn is_strict_mutation(&self) -> Option<bool> {
         let first_strict_version = match self.api_key {
             ApiKey::CreateTopics => 6,
             ApiKey::DeleteTopics => 5,
             ApiKey::CreatePartitions => 3,
             _ => return None,
         };
-        let quotas = &self.broker.quotas;
+        Some(self.api_version >= first_strict_version)
+    }
+
+    /// Returns `None` unless the request creates or deletes partitions and a quota for mutations is set.
+    pub(super) fn mutation_quota(&self) -> Option<Arc<MutationQuota>> {
+        let (quotas, is_strict) = (&self.broker.quotas, self.is_strict_mutation()?);
         if !quotas.has(QuotaType::ControllerMutation) {
             return None;
         }
-        let is_strict = self.api_version >= first_strict_version;
         let create = || Arc::new(MutationQuota::new(quotas.clone(), self.quota_client(), is_strict));
         // The quota stays in `charges`, where the throttle time is looked up after the handler.
         Some(self.charges.mutations.get_or_init(create).clone())

@@ -37,6 +37,7 @@ impl InProcessController {
             principal: Principal::anonymous(),
             client_information: OnceLock::new(),
             mute: Default::default(),
+            long_pause: Default::default(),
             heartbeats: OnceLock::new(),
             is_follower: false.into(),
         });

@@ -43,6 +43,8 @@ use kavka_security::Socket;
 use kavka_security::tls::{HandshakeError, ListenerTls};
 use kavka_telemetry::debug;
 
+/// How often a connection in a long pause looks whether its quota was corrected.
+const LONG_PAUSE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The most answers that a connection owes, and the highest value of
 /// `kavka.max.in.flight.requests.per.connection`.
 pub(crate) const PENDING_ANSWERS_MAX: usize = 128;
@@ -440,9 +442,21 @@ impl ServedConnection {
     /// Sends the pending answers, but reads nothing until the throttle time is over.
     async fn stay_muted(&mut self, mute: Mute, pending: &mut PendingAnswers) -> Result<(), ConnectionEnd> {
         let over = sleep(mute.duration);
+        let shortened = async {
+            match &mute.long_pause {
+                Some(pause) => {
+                    while pause.left_ms() > 0 {
+                        sleep(LONG_PAUSE_CHECK_INTERVAL).await;
+                    }
+                }
+                None => std::future::pending().await,
+            }
+        };
         self.finish(pending).await?;
         tokio::select! {
+            biased;
             () = over => Ok(()),
+            () = shortened => Ok(()),
             () = super::wait_for_signal(&mut self.shutdown) => Err(ConnectionEnd::Shutdown),
         }
     }

@@ -51,6 +51,7 @@ impl SimAcceptor {
                 principal: Principal::anonymous(),
                 client_information: Default::default(),
                 mute: Default::default(),
+                long_pause: Default::default(),
                 heartbeats: Default::default(),
                 is_follower: Default::default(),
             });

@@ -653,6 +653,7 @@ impl Acceptor {
                 principal: Principal::anonymous(),
                 client_information: Default::default(),
                 mute: Default::default(),
+                long_pause: Default::default(),
                 heartbeats: Default::default(),
                 is_follower: Default::default(),
             }),

@@ -12,10 +12,11 @@ use crate::positions::may_have_members;
 use crate::reading::cluster_id;
 use crate::{CopyError, CopyResult, refuse};
 use kavka_cluster_client::{Cluster, ClusterError, Properties};
+use kavka_concepts::OwnTopic;
 use kavka_registry::client::RegistryClient;
 use kavka_registry::copying::instance_of_member;
 
-pub(crate) const SCHEMAS_TOPIC: &str = "_schemas";
+pub(crate) const SCHEMAS_TOPIC: &str = OwnTopic::Schemas.usual_name();
 pub const SEARCH_SECONDS: u32 = 30;
 const GROUP: &str = "schema-registry";
 /// A group tells no addresses during its election, as when a registry has just started.

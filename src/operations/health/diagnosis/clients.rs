@@ -11,7 +11,6 @@ use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, name};
 use kavka_cluster_client::activity::Direction::{self, Reads, Writes};
 use kavka_cluster_client::activity::{Usage, one_line};
-use kavka_cluster_client::internal_retention::is_needed_by_cluster;
 use kavka_concepts::activity::clients::{Growth, Streak};
 use kavka_concepts::node_report::CONSOLE_CLIENT_ID;
 
@@ -138,7 +137,10 @@ fn one_sided_topics(case: &Case<'_>, usage: &Usage, start_ms: i64) -> Vec<Findin
     created.sort_unstable_by_key(|(_, created_ms)| Reverse(*created_ms));
     let one_sided = created.into_iter().filter_map(|(topic, created_ms)| {
         let age_ms = usage.now_ms.saturating_sub(*created_ms);
-        if age_ms < start_ms || !usage.covers_topics_since(*created_ms) || is_needed_by_cluster(topic) {
+        if age_ms < start_ms
+            || !usage.covers_topics_since(*created_ms)
+            || case.overview.own_topic(topic).is_some()
+        {
             return None;
         }
         match [Writes, Reads].map(|direction| last_use(usage, topic, direction)) {

@@ -189,7 +189,7 @@ fn loss_with_disk(case: &Case<'_>, id: i32) -> Option<String> {
                 &mut leaderless
             };
             list.push(TopicPartition::new(topic, state.index));
-            harms.insert(harm_beyond(topic));
+            harms.insert(harm_beyond(case, topic));
         }
     }
     let losses = [
@@ -340,7 +340,7 @@ fn with_ways_to_space(case: &Case<'_>, id: i32, finding: Finding, directory: &Lo
         });
     }
     // The largest tiered topic and the largest other one get a step each. Only the latter loses records.
-    let large = large_topics::on_disk(directory);
+    let large = large_topics::on_disk(directory, |topic| case.overview.own_topic(topic).is_some());
     for is_tiered in [true, false] {
         let mut ways = large
             .iter()

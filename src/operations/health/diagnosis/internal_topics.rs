@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed};
-use kavka_cluster_client::internal_retention::contents_of;
-use kavka_cluster_client::mirror_state::STATE_TOPIC;
+use kavka_concepts::OwnTopic;
 use kavka_concepts::node_report::TroubleKind;
 use kavka_protocol::internal_topics::{
     GROUP_METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
@@ -67,20 +66,18 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
 }
 
 fn deleted(case: &Case<'_>, topic: &str) -> Option<Finding> {
-    let title = format!(
-        "The topic {topic} was deleted, and with it {}.",
-        contents_of(topic)?
-    );
-    let (effect, step) = match topic {
-        GROUP_METADATA_TOPIC | SHARE_GROUP_STATE_TOPIC => (
+    let own = case.overview.own_topic(topic)?;
+    let title = format!("The topic {topic} was deleted, and with it {}.", own.contents());
+    let (effect, step) = match own {
+        OwnTopic::Groups | OwnTopic::ShareGroups => (
             "Groups begin where their reset policy says, so they skip or repeat records.",
             "Check the committed offsets of each group, and reset those that are wrong.",
         ),
-        TRANSACTION_STATE_TOPIC => (
+        OwnTopic::Transactions => (
             "The transactions that were open may hang, and their producers fail.",
             "Restart the transactional producers, and ask again to find what hangs.",
         ),
-        STATE_TOPIC => (
+        OwnTopic::Mirrors => (
             "The copied topics stay read-only, but no mirror can continue to copy them or promote them.",
             "Delete the copies and copy them again, if their source still has the records. Otherwise remove \
              their read-only marks, and set their retention and the offsets of their groups yourself.",

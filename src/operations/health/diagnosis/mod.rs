@@ -49,10 +49,8 @@ use std::ops::Range;
 
 use self::finding::Kind;
 use super::overview::Overview;
-use kavka_cluster_client::internal_retention::is_guarded;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::TroubleKind;
-use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use kavka_shell::quoting::shell_word;
 
 /// The default of [`Circumstances::patience_ms`].
@@ -224,7 +222,7 @@ impl<'a> Case<'a> {
     ) -> Finding {
         let (topic, index, Range { start, end }) = (&*partition.topic, partition.partition, unreadable);
         // Brokers refuse it for their own topics, which describe other data.
-        if is_guarded(topic) || topic == REMOTE_LOG_METADATA_TOPIC {
+        if self.overview.own_topic(topic).is_some() {
             return finding;
         }
         let cut = serde_json::json!({ "topic": topic, "partition": index, "offset": end });

@@ -8,14 +8,9 @@ use super::nodes::is_cut;
 use super::wording::{flag, listed, name, named, partitions_are};
 use crate::overview::Trouble;
 use kavka_cluster_client::admin::replica_sets::{MIN_ISR, ReplicaSet};
-use kavka_cluster_client::internal_retention::is_guarded;
-use kavka_cluster_client::mirror_state::STATE_TOPIC;
-use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::TroubleKind;
-use kavka_protocol::internal_topics::{
-    GROUP_METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
-    is_internal,
-};
+use kavka_concepts::{OwnTopic, TopicPartition};
+use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
 
 /// A step has a command for at most this many topics or partitions. The next diagnosis has the next ones.
 const COMMANDS_MAX: usize = 5;
@@ -38,20 +33,24 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         sets_with(Trouble::UnderMinIsr).map(|sets| under_min_isr(case, &sets)),
         sets_with(Trouble::UnderReplicated).map(|sets| under_replicated(case, &sets)),
         one_replica(case),
+        two_replicas(case),
     ];
     findings.into_iter().flatten().collect()
 }
 
-fn one_replica(case: &Case<'_>) -> Option<Finding> {
+fn advised_factor(case: &Case<'_>) -> usize {
     let brokers = case.overview.brokers.values();
-    let factor = brokers.filter(|broker| broker.takes_replicas()).count().min(3);
+    brokers.filter(|broker| broker.takes_replicas()).count().min(3)
+}
+
+fn one_replica(case: &Case<'_>) -> Option<Finding> {
     let topics = case.overview.metadata.known_topics().filter_map(|(name, topic)| {
         // The topics of the brokers have a finding of their own.
         let is_of_users = !is_internal(name) && name != REMOTE_LOG_METADATA_TOPIC;
         (is_of_users && topic.partitions.iter().any(|it| it.replicas.len() == 1)).then_some(name)
     });
     let topics = Vec::from_iter(topics);
-    if factor < 2 || topics.is_empty() {
+    if advised_factor(case) < 2 || topics.is_empty() {
         return None;
     }
     let title = format!(
@@ -59,8 +58,32 @@ fn one_replica(case: &Case<'_>) -> Option<Finding> {
         named("topic", topics.iter().map(|it| name(it)))
     );
     let effect = "One lost disk loses acknowledged records, and clients wait while that broker restarts.";
+    let finding = Finding::new(Kind::OneReplica, Level::Advice, title, effect);
+    Some(with_more_replicas(case, finding, &topics))
+}
+
+/// Two replicas that somebody has asked for are no finding, and only the nodes can tell which those are.
+fn two_replicas(case: &Case<'_>) -> Option<Finding> {
+    let topics = BTreeSet::from_iter(case.reported().filter_map(|reported| match reported.kind {
+        TroubleKind::TwoReplicas { topic } => Some(topic.as_str()),
+        _ => None,
+    }));
+    if advised_factor(case) < 3 || topics.is_empty() {
+        return None;
+    }
+    let title = format!(
+        "There are only two replicas of the {}, because too few brokers ran at the creation.",
+        named("topic", topics.iter().map(|it| name(it)))
+    );
+    let effect = "While one of the two is down, new records get a single copy, or are refused.";
+    let finding = Finding::new(Kind::TwoReplicas, Level::Advice, title, effect);
+    Some(with_more_replicas(case, finding, &Vec::from_iter(topics)))
+}
+
+fn with_more_replicas(case: &Case<'_>, finding: Finding, topics: &[&str]) -> Finding {
+    let factor = advised_factor(case);
     let flags = Vec::from_iter(topics.iter().take(COMMANDS_MAX).map(|topic| flag("topic", topic)));
-    let mut finding = Finding::new(Kind::OneReplica, Level::Advice, title, effect).step("Add replicas:");
+    let mut finding = finding.step("Add replicas:");
     for topic in &flags {
         let arguments = format!("{topic} --replication-factor {factor} --execute");
         finding = finding.command(case.command("add-replicas", &arguments));
@@ -72,7 +95,7 @@ fn one_replica(case: &Case<'_>) -> Option<Finding> {
             finding = finding.command(case.command("configs", &change));
         }
     }
-    Some(finding)
+    finding
 }
 
 fn awaits_replicas(case: &Case<'_>) -> Option<Finding> {
@@ -104,7 +127,7 @@ fn awaits_replicas(case: &Case<'_>) -> Option<Finding> {
     let mut by_harm = BTreeMap::<&str, Vec<&TopicPartition>>::new();
     for partition in &partitions {
         by_harm
-            .entry(harm_beyond(&partition.topic))
+            .entry(harm_beyond(case, &partition.topic))
             .or_default()
             .push(partition);
     }
@@ -125,16 +148,18 @@ fn awaits_replicas(case: &Case<'_>) -> Option<Finding> {
 }
 
 /// What else is lost with records of this topic, as a sentence to append. It is empty for an ordinary topic.
-pub(super) fn harm_beyond(topic: &str) -> &'static str {
-    match topic {
-        REMOTE_LOG_METADATA_TOPIC => {
+pub(super) fn harm_beyond(case: &Case<'_>, topic: &str) -> &'static str {
+    match case.overview.own_topic(topic) {
+        Some(OwnTopic::RemoteSegments) => {
             ". OTHER TOPICS lose records with them: all in tiered storage that they describe"
         }
-        TRANSACTION_STATE_TOPIC => ". Transactions in other topics may then hang, or be half visible",
-        GROUP_METADATA_TOPIC | SHARE_GROUP_STATE_TOPIC => ". Groups may then repeat or skip records",
-        STATE_TOPIC => ". Any mirror or restore may then forget its topics, or that those became writable",
-        _ if is_guarded(topic) => ". Records in other topics may then lose their schemas",
-        _ => "",
+        Some(OwnTopic::Transactions) => ". Transactions in other topics may then hang, or be half visible",
+        Some(OwnTopic::Groups | OwnTopic::ShareGroups) => ". Groups may then repeat or skip records",
+        Some(OwnTopic::Mirrors) => {
+            ". Any mirror or restore may then forget its topics, or that those became writable"
+        }
+        Some(OwnTopic::Schemas) => ". Records in other topics may then lose their schemas",
+        None => "",
     }
 }
 

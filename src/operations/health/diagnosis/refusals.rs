@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, name, named};
 use super::{Case, schema_checks};
-use kavka_cluster_client::internal_retention::is_guarded;
+use kavka_concepts::OwnTopic;
 use kavka_concepts::activity::clients::node_that_replicates_as;
 use kavka_concepts::node_report::TroubleKind;
 use kavka_concepts::refusals::{Example, Refusal, RefusalKind, Subject};
@@ -167,7 +167,9 @@ fn finding(case: &Case<'_>, refusal: &Refusal, sum: &Sum<'_>) -> Finding {
             let copies = &case.overview.mirrors.state.topics;
             let is_mirrored = matches!(&refusal.subject, Some(Subject::Topic(it)) if copies.contains_key(it));
             let step = match (&refusal.subject, error) {
-                (Some(Subject::Topic(topic)), ErrorCode::UnknownTopicOrPartition) if is_guarded(topic) => {
+                (Some(Subject::Topic(topic)), ErrorCode::UnknownTopicOrPartition)
+                    if case.overview.own_topic(topic).is_some_and(OwnTopic::is_keyed) =>
+                {
                     LOST_STATE
                 }
                 _ => remedy(request, error, is_mirrored),

@@ -213,9 +213,8 @@ async fn list_idle_topics(call: &Call, since_ms: i64) -> ToolResult {
     let metadata = cluster.metadata(None).await?;
     let mut usage = cluster.usage(ClientsQuestion::default()).await?;
     cluster.add_groups_to(&mut usage).await;
-    let (mut topics, coverage) = usage.idle_topics(&metadata, since_ms);
     let registry_topics = cluster.registry_topics().await?;
-    topics.retain(|it| !registry_topics.contains(&it.topic));
+    let (topics, coverage) = usage.idle_topics(&metadata, &registry_topics, since_ms);
     if call.out.is_json() {
         call.out.json(&json!({"topics": topics, "coverage": coverage}));
     } else {

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use super::common::ago;
+use kavka_cluster_client::Cluster;
 use kavka_cluster_client::activity::{Direction, GroupTie, Usage, one_line};
-use kavka_cluster_client::{Cluster, internal_retention};
+use kavka_concepts::OwnTopic;
 use kavka_shell::Call;
 use kavka_shell::units::counted;
 
@@ -15,7 +16,7 @@ const USERS_SHOWN_MAX: usize = 5;
 pub(crate) fn warn_of_internal_topics(call: &Call, topics: &[&str], registry_topics: &[String]) {
     for warning in topics
         .iter()
-        .filter_map(|it| internal_retention::deletion_warning(it, registry_topics))
+        .filter_map(|it| Some(OwnTopic::of(it, registry_topics)?.deletion_warning(it)))
     {
         call.out.warn(&warning);
     }

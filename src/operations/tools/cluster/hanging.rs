@@ -21,7 +21,7 @@ use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
 use kavka_config::java::java_order::{DEFAULT_CAPACITY, sort_as_java_hash_map, sort_by_hash};
 use kavka_protocol::ErrorCode;
 use kavka_shell::java_style::{distinct, partition_hash};
-use kavka_shell::{Call, ToolResult, duration, misuse};
+use kavka_shell::{Call, Manner, ToolError, ToolResult, duration, misuse};
 
 const PARTITIONS_PER_REQUEST: usize = 500;
 const MINUTE_MS: i64 = 60_000;
@@ -67,8 +67,12 @@ pub(super) async fn find(call: &Call, cluster: &Cluster) -> ToolResult {
     {
         report_doubt(call, "Whether the open transactions hang cannot be told", &error)?;
     }
+    let has_found = !open.is_empty();
     print(call, open, producer_ids);
-    Ok(())
+    match has_found && call.manner == Manner::Kavka {
+        true => Err(ToolError::Exit(2)),
+        false => Ok(()),
+    }
 }
 
 /// A copied transaction has no coordinator here, and its mirror or restore ends it. So it hangs only if its

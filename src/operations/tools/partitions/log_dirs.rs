@@ -55,7 +55,14 @@ async fn run(call: &Call) -> ToolResult {
     let answers = join_all(brokers.iter().map(|id| cluster.describe_log_dirs(*id))).await;
     let mut described = Vec::new();
     for (id, answer) in brokers.iter().zip(answers) {
-        described.push((*id, answer?));
+        let log_dirs = answer?;
+        for LogDir { path, error, .. } in &log_dirs {
+            if let Some(error) = error {
+                call.out
+                    .problem_on_stderr(&format!("{path} on broker {id}: {error}"));
+            }
+        }
+        described.push((*id, log_dirs));
     }
     match call.out.is_json() {
         true => print_json(call, described, &topics),
@@ -142,10 +149,6 @@ fn print_json(call: &Call, mut brokers: Vec<(i32, Vec<LogDir>)>, topics: &HashSe
         log_dirs.sort_by(|one, other| one.path.cmp(&other.path));
         for mut log_dir in log_dirs {
             keep_topics(&mut log_dir.replicas, topics);
-            if let Some(error) = &log_dir.error {
-                call.out
-                    .problem(&format!("{} on broker {id}: {error}", log_dir.path));
-            }
             entries.push(to_json(id, log_dir));
         }
     }

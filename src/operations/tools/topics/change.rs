@@ -8,8 +8,8 @@ use super::arguments;
 use super::show::{existing, require_match};
 use crate::activity::deletion;
 use kavka_cluster_client::admin::topics::{ByTopic, NewPartitions, NewTopic};
-use kavka_cluster_client::internal_retention::is_needed_by_cluster;
 use kavka_cluster_client::{Cluster, Metadata};
+use kavka_concepts::OwnTopic;
 use kavka_protocol::ErrorCode;
 use kavka_shell::java_style::{joined, topic_pattern};
 use kavka_shell::{Call, ToolResult, fail, say};
@@ -94,7 +94,7 @@ fn topics_to_change<'a>(
     let is_named = |topic: &str| names.iter().any(|name| name == topic);
     topics.retain(|topic| is_named(topic) || pattern.is_match(topic.as_bytes()));
     require_match(call, &topics)?;
-    let is_needed = |topic: &str| is_needed_by_cluster(topic) || registry_topics.iter().any(|it| it == topic);
+    let is_needed = |topic: &str| OwnTopic::of(topic, registry_topics).is_some();
     let needed = topics.extract_if(.., |topic| is_needed(topic) && !is_named(topic));
     let needed = joined(needed, ", ");
     if !needed.is_empty() {

@@ -11,15 +11,13 @@ use super::LogDir;
 use super::open_file_cache::OpenFileCache;
 use crate::unified_log::settings::SettingsByPartition;
 use crate::{LogError, LogManagerConfig, RecoveryProgress};
-use kavka_concepts::TopicPartition;
-use kavka_concepts::copy_append::{MARK, MIRROR_STATE_TOPIC};
+use kavka_concepts::copy_append::MARK;
+use kavka_concepts::{OwnTopic, TopicPartition};
 use kavka_config::LogConfig;
 use kavka_config::tiering::TierPolicy;
 use kavka_io::clock::Clock;
 use kavka_io::disk::Disk;
-use kavka_protocol::internal_topics::{
-    GROUP_METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, is_internal,
-};
+use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
 
 /// How many different configurations are remembered for sharing.
 const RECENT_CONFIGS_MAX: usize = 32;
@@ -40,8 +38,8 @@ pub type TierPolicies = Box<dyn Fn(&str) -> Option<TierPolicy> + Send + Sync>;
 pub(crate) type OwnLimits = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// Replaces the settings that would endanger one of the cluster's own topics.
-pub fn overrule_config(topic: &str, config: &mut LogConfig) {
-    if topic == REMOTE_LOG_METADATA_TOPIC {
+pub fn overrule_config(topic: Option<OwnTopic>, config: &mut LogConfig) {
+    if topic == Some(OwnTopic::RemoteSegments) {
         // A local segment is deleted once a record of this topic says that the segment is copied. Each
         // record is flushed, so that a power loss cannot take it back.
         config.flush_messages = 1;
@@ -49,12 +47,11 @@ pub fn overrule_config(topic: &str, config: &mut LogConfig) {
         // lets users set that policy all the same.
         config.cleanup_policy.retain(|policy| policy != "compact");
     }
-    if is_internal(topic) || ["_schemas", MIRROR_STATE_TOPIC].contains(&topic) {
-        // A record of these is needed until another replaces it, however old it is.
+    if topic.is_some_and(OwnTopic::is_keyed) {
         (config.retention_ms, config.retention_bytes) = (-1, -1);
     }
     // Without retention, only compaction keeps these two from filling the disk.
-    let is_busy = [GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC].contains(&topic);
+    let is_busy = matches!(topic, Some(OwnTopic::Groups | OwnTopic::Transactions));
     if is_busy && config.is_deleting() && !config.is_compacted() {
         config.cleanup_policy.push("compact".to_owned());
     }
@@ -73,6 +70,7 @@ pub struct LogContext {
     /// It is set before the logs are loaded, if the node has tiered storage.
     pub(crate) tier_policies: OnceLock<TierPolicies>,
     pub(crate) own_limits: OnceLock<OwnLimits>,
+    pub(crate) registry_topics: Mutex<Vec<String>>,
     pub recovery: Arc<RecoveryProgress>,
     pub(crate) settings: SettingsByPartition,
     checkpointer: Checkpointer,
@@ -104,6 +102,7 @@ impl LogContext {
             is_any_log_dir_full: AtomicBool::new(false),
             tier_policies: OnceLock::new(),
             own_limits: OnceLock::new(),
+            registry_topics: Mutex::default(),
             recovery: Arc::default(),
             settings: SettingsByPartition::default(),
             checkpointer,
@@ -114,7 +113,7 @@ impl LogContext {
     /// Returns the configuration that the partition's log is to use. Logs with equal configurations share one
     /// copy, because most nodes have only a few different ones.
     pub(crate) fn share_config(&self, partition: &TopicPartition, mut config: LogConfig) -> Arc<LogConfig> {
-        overrule_config(&partition.topic, &mut config);
+        overrule_config(self.own_topic(&partition.topic), &mut config);
         // The most recently used configuration comes first, and the least recently used one is dropped.
         let mut recent = self.recent_configs.lock();
         let known = recent.iter().position(|known| **known == config);
@@ -123,6 +122,10 @@ impl LogContext {
         recent.truncate(RECENT_CONFIGS_MAX - 1);
         recent.push_front(Arc::clone(&shared));
         shared
+    }
+
+    pub(crate) fn own_topic(&self, topic: &str) -> Option<OwnTopic> {
+        OwnTopic::of(topic, self.registry_topics.lock().iter())
     }
 
     /// A default of the broker marks no topic, and the topics that brokers write cannot be marked.

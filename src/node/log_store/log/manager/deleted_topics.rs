@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use super::ManagedDir;
 use crate::LogManager;
+use kavka_concepts::OwnTopic;
 use kavka_concepts::node_report::TroubleKind;
 use kavka_concepts::trouble_list::TroubleList;
 use kavka_io::private_files::DELETED_TOPICS;
@@ -16,10 +17,13 @@ const SHOWN_MS: i64 = 86_400_000;
 pub(super) type DeletionTimes = BTreeMap<String, i64>;
 
 impl LogManager {
-    /// It touches no file. Each directory's thread stores the note in its next turn.
-    pub fn note_deleted_internal_topic(&self, topic: &str) {
-        let now_ms = self.context.clock.now_ms();
-        self.deleted_topics.lock().insert(topic.to_owned(), now_ms);
+    /// Only the cluster's own topics are noted. It touches no file: each directory's thread stores the note
+    /// in its next turn.
+    pub fn note_deleted_topic(&self, topic: &str) {
+        if self.context.own_topic(topic).is_some_and(OwnTopic::is_keyed) {
+            let now_ms = self.context.clock.now_ms();
+            self.deleted_topics.lock().insert(topic.to_owned(), now_ms);
+        }
     }
 
     pub fn add_deleted_internal_topics(&self, list: &mut TroubleList) {

@@ -181,6 +181,12 @@ impl LogManager {
         self.context.own_limits.get_or_init(|| Box::new(has_own));
     }
 
+    /// Names the topics of schema registries. Returns true if that is news, and the logs need their configs
+    /// again.
+    pub fn set_registry_topics(&self, names: &[String]) -> bool {
+        std::mem::replace(&mut *self.context.registry_topics.lock(), names.to_vec()) != names
+    }
+
     /// Names the partitions without another replica, before the logs are loaded.
     pub fn set_only_copies(&self, partitions: BTreeSet<TopicPartition>) {
         *self.only_copies.lock() = partitions;

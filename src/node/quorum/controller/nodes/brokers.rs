@@ -19,7 +19,7 @@ use kavka_concepts::feature_table::VersionRange;
 use kavka_concepts::ids::uuid_text;
 use kavka_concepts::metadata_version::{KRAFT_VERSION, MetadataVersion};
 use kavka_metadata::partition::directory_id;
-use kavka_metadata::{BrokerRegistration, notes};
+use kavka_metadata::{BrokerRegistration, notes, retired};
 use kavka_protocol::messages::broker_registration_request::Feature;
 use kavka_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
@@ -103,6 +103,10 @@ impl ControllerState {
                     self.config.cluster_id, request.cluster_id
                 ),
             ));
+        }
+        if retired::keeps_out(self.image(), request.broker_id.0, &request.log_dirs) {
+            let refusal = retired::refusal(request.broker_id.0);
+            return Err(ApiError::new(ErrorCode::InvalidRegistration, refusal));
         }
         self.check_no_other_incarnation(inputs, request, existing)?;
         if request.is_migrating_zk_broker {
@@ -269,12 +273,13 @@ impl ControllerState {
             }
         }
         self.change_directories(broker, request, &mut records);
+        let summary = request
+            .unknown_tagged_fields
+            .get(&FILE_SUMMARY_TAG)
+            .map(|it| &it[..]);
         // A sole broker has no other to agree with.
-        if self.image().cluster.brokers.len() > 1 {
-            let summary = request
-                .unknown_tagged_fields
-                .get(&FILE_SUMMARY_TAG)
-                .map(|it| &it[..]);
+        let is_needed = self.image().cluster.brokers.len() > 1 || summary.is_some_and(notes::has_safeguard);
+        if is_needed || notes::has_summary(self.image(), broker_id) {
             records.extend(notes::change_of_summary(self.image(), broker_id, summary));
         }
         let mut effects = vec![ControllerEffect::Touch {

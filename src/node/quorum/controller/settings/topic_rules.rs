@@ -7,14 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::configs::{ResourceAlteration, configs_after};
 use super::protection::is_marked;
-use kavka_concepts::copy_append::MIRROR_STATE_TOPIC;
-use kavka_concepts::{ConfigResource, ConfigResourceType};
+use kavka_concepts::{ConfigResource, ConfigResourceType, OwnTopic};
 use kavka_config::KafkaConfig;
 use kavka_config::topic_guards::topic_rules::{MAX_RETENTION, Measure, TopicRules};
 use kavka_metadata::MetadataImage;
 use kavka_metadata::notes::{self, CLEANUP_POLICY, DEFAULT_RETENTION_MS, RETENTION_MS};
 use kavka_metadata::partition::PartitionRegistration;
-use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
 use kavka_protocol::{ApiError, ErrorCode};
 
 type Configs = BTreeMap<String, String>;
@@ -131,13 +129,8 @@ impl<'a> RuleCheck<'a> {
         }
     }
 
-    /// These are whole names and no prefix, so that no user can choose a name that is exempt.
     fn is_of_nodes(&self, topic: &str) -> bool {
-        is_internal(topic)
-            || [REMOTE_LOG_METADATA_TOPIC, MIRROR_STATE_TOPIC, "_schemas"].contains(&topic)
-            || notes::registry_topics(self.file, self.image)
-                .iter()
-                .any(|name| name == topic)
+        OwnTopic::of(topic, &notes::registry_topics(self.file, self.image)).is_some()
     }
 
     fn stored(&self, resource: &ConfigResource) -> &Configs {

@@ -3,24 +3,21 @@
 //! Apache Kafka adds them, and partitions cannot be removed again.
 
 use crate::state::ControllerState;
-use kavka_concepts::copy_append::MIRROR_STATE_TOPIC;
+use kavka_concepts::OwnTopic;
 use kavka_metadata::notes;
-use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
 use kavka_protocol::{ApiError, ErrorCode};
 
 impl ControllerState {
     pub(super) fn check_topic_may_grow(&self, topic: &str) -> Result<(), ApiError> {
         let of_registries = notes::registry_topics(self.effective_config(), self.image());
-        let harm = if is_internal(topic) {
-            "coordinators would no longer find the state that they have stored"
-        } else if topic == REMOTE_LOG_METADATA_TOPIC {
-            "brokers would no longer find their remote segments"
-        } else if topic == "_schemas" || of_registries.iter().any(|name| name == topic) {
-            "the schema registry would no longer start"
-        } else if topic == MIRROR_STATE_TOPIC {
-            "mirrors would still use only the first"
-        } else {
-            return Ok(());
+        let harm = match OwnTopic::of(topic, &of_registries) {
+            Some(OwnTopic::Groups | OwnTopic::Transactions | OwnTopic::ShareGroups) => {
+                "coordinators would no longer find the state that they have stored"
+            }
+            Some(OwnTopic::RemoteSegments) => "brokers would no longer find their remote segments",
+            Some(OwnTopic::Schemas) => "the schema registry would no longer start",
+            Some(OwnTopic::Mirrors) => "mirrors would still use only the first",
+            None => return Ok(()),
         };
         let message = format!("With more partitions in {topic}, {harm}.");
         Err(ApiError::new(ErrorCode::InvalidPartitions, message))

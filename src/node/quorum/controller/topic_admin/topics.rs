@@ -7,19 +7,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 
-use super::tier_metadata;
+use super::default_replication::chosen_minimum;
+use super::topic_notes::{self, TopicNote};
+use super::{default_minimum, tier_metadata};
 use crate::runtime::context::ControllerContext;
 use crate::settings::protection::protected_topics;
 use crate::settings::topic_rules::RuleCheck;
 use crate::state::{ControllerResult, ControllerState, Inputs, check_batch_size};
 use kavka_concepts::placement::{self, UsableBroker};
-use kavka_concepts::{ConfigResourceType, ControllerRandom, topic_name};
+use kavka_concepts::{ConfigResource, ConfigResourceType, ControllerRandom, topic_name};
 use kavka_config::KafkaConfig;
 use kavka_config::describe::{self, DescribedConfig};
 use kavka_config::topic_guards::topic_rules::Measure;
 use kavka_config::validate_topic_config;
 use kavka_metadata::TopicImage;
-use kavka_metadata::notes::{MIN_INSYNC_REPLICAS, REPLICATION_FACTOR};
+use kavka_metadata::notes::{self, MIN_INSYNC_REPLICAS, REPLICATION_FACTOR};
 use kavka_metadata::partition::{LeaderRecoveryState, PartitionRegistration, directory_id};
 use kavka_protocol::messages::TopicName;
 use kavka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -130,8 +132,8 @@ impl ControllerState {
         Ok(())
     }
 
-    /// Adds the topic's records to `records`, and that of a default minimum to `minimums`. After an error, it
-    /// has added none.
+    /// Adds the topic's records to `records`, and its default minimum and note to `minimums`. After an error,
+    /// it has added none.
     fn create_topic(
         &self,
         inputs: &mut Inputs<'_>,
@@ -146,23 +148,30 @@ impl ControllerState {
         let own_minimum = configs
             .get(MIN_INSYNC_REPLICAS)
             .and_then(|it| it.trim().parse().ok());
-        let minimum = own_minimum.or_else(|| self.chosen_minimum());
+        let of_cluster = chosen_minimum(self.image(), self.static_config());
         let partitions = if topic.assignments.is_empty() {
-            self.place_partitions(inputs, topic, minimum)?
+            self.place_partitions(inputs, topic, own_minimum.or(of_cluster))?
         } else {
             self.assigned_partitions(topic)?
         };
         rules.check_creation(topic.name.as_str(), &partitions, &configs)?;
         let topic_id = new_topic_id(inputs.random);
-        let (default_minimum, minimum_record) = match minimum {
-            None => self.default_minimum(topic.name.as_str(), topic_id, &partitions),
-            Some(_) => (None, None),
+        let note = match of_cluster {
+            _ if self.is_left_with_two_replicas(topic, &partitions) => Some(TopicNote::TwoReplicas),
+            None => default_minimum::note_of_new_topic(&partitions, own_minimum.is_some()),
+            Some(_) => None,
         };
-        let mut overrides = configs.clone();
-        overrides.extend(default_minimum.map(|value| (MIN_INSYNC_REPLICAS.to_owned(), value)));
-        let described = self.effective_topic_configs(topic.name.as_str(), &overrides)?;
+        let is_automatic = note == Some(TopicNote::MinimumIsAutomatic);
+        let described = self.effective_topic_configs(topic.name.as_str(), configs.clone(), is_automatic)?;
         context.charge_partitions(partitions.len())?;
-        minimums.extend(minimum_record);
+        if is_automatic {
+            let (resource, value) = (
+                ConfigResource::topic(topic.name.as_str()),
+                default_minimum::DEFAULT,
+            );
+            minimums.push(notes::config_record(&resource, MIN_INSYNC_REPLICAS, Some(value)));
+        }
+        minimums.extend(topic_notes::change(self.image(), topic_id, note));
         let record = TopicRecord {
             name: topic.name.0.clone(),
             topic_id,
@@ -180,6 +189,18 @@ impl ControllerState {
         result.replication_factor = replication_factor as i16;
         result.configs = Some(described);
         Ok(result)
+    }
+
+    fn is_left_with_two_replicas(
+        &self,
+        topic: &CreatableTopic,
+        partitions: &[PartitionRegistration],
+    ) -> bool {
+        topic.assignments.is_empty()
+            && i32::from(topic.replication_factor) == USE_DEFAULT
+            && self.static_config().original(REPLICATION_FACTOR).is_none()
+            && partitions.iter().all(|it| it.replicas.len() == 2)
+            && self.wanted_factor() > 2
     }
 
     fn check_new_topic_name(&self, name: &str) -> Result<(), ApiError> {
@@ -244,10 +265,20 @@ impl ControllerState {
     fn effective_topic_configs(
         &self,
         topic: &str,
-        overrides: &BTreeMap<String, String>,
+        mut overrides: BTreeMap<String, String>,
+        has_default_minimum: bool,
     ) -> Result<Vec<CreatableTopicConfigs>, ApiError> {
-        let mut described = describe::topic_configs(self.effective_config(), overrides)
+        if has_default_minimum {
+            overrides.insert(
+                MIN_INSYNC_REPLICAS.to_owned(),
+                default_minimum::DEFAULT.to_owned(),
+            );
+        }
+        let mut described = describe::topic_configs(self.effective_config(), &overrides)
             .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
+        if has_default_minimum {
+            default_minimum::show_default(&mut described, &[]);
+        }
         tier_metadata::hide_ignored_default(topic, &mut described);
         described.sort_by(|left, right| left.name.cmp(&right.name));
         let shape = |entry: DescribedConfig| {
@@ -485,6 +516,9 @@ impl ControllerState {
             } else {
                 ErrorCode::TopicDeletionDisabled.into()
             });
+        }
+        if let Some(broker_id) = notes::broker_that_bans_deletions(self.image()) {
+            return Err(deletion_ban(context.api_version, broker_id));
         }
         let mut responses = Vec::new();
         let to_remove = self.topics_to_delete(request, &mut responses);
@@ -858,6 +892,17 @@ fn topic_error(name: TopicName, error: &ApiError) -> CreatableTopicResult {
     result.error_code = error.code.code();
     result.error_message = error.message.clone().map(text);
     result
+}
+
+/// The answer to DeleteTopics while the file of this broker forbids deletions.
+pub fn deletion_ban(api_version: i16, broker_id: i32) -> ApiError {
+    let code = match api_version < FIRST_VERSION_WITH_DELETION_DISABLED {
+        true => ErrorCode::InvalidRequest,
+        false => ErrorCode::TopicDeletionDisabled,
+    };
+    let message =
+        format!("Topic deletion is disabled, because broker {broker_id} has delete.topic.enable=false.");
+    ApiError::new(code, message)
 }
 
 fn deletion_result(name: Option<String>, topic_id: Uuid, error: Option<&ApiError>) -> DeletableTopicResult {

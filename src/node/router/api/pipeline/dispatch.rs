@@ -100,6 +100,9 @@ async fn answer_later(
 fn forward(context: &RequestContext, body: Bytes, check: Check, refuse: Refuse) -> Handling<'_> {
     Box::pin(async move {
         check(context.api_key, context.api_version, body.clone())?;
+        if let Err(error) = forwarding::check_own_ban(context) {
+            return answer_failure(context, body, error, refuse);
+        }
         match forwarding::forward_unchanged(context, &body).await {
             Ok(Some(response)) => {
                 let parts = vec![ResponsePart::Bytes(response)];

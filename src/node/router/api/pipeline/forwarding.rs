@@ -13,7 +13,9 @@ use tokio::time::Instant;
 
 use crate::RequestContext;
 use kavka_client::{ClientError, ControllerChannel};
+use kavka_controller::topic_admin::topics::deletion_ban;
 use kavka_io::backoff::Backoff;
+use kavka_metadata::notes;
 use kavka_protocol::messages::{EnvelopeRequest, RequestHeader, ResponseHeader};
 use kavka_protocol::records::principal::default_principal_data::DefaultPrincipalData;
 use kavka_protocol::{ApiError, ApiKey, Decodable, Encodable, ErrorCode, Request};
@@ -86,6 +88,17 @@ pub(super) fn check_in_touch(context: &RequestContext) -> Result<(), ApiError> {
     let (metadata, node_id) = (&context.broker.metadata, context.broker.node_id);
     match metadata.has_hearsay() && metadata.for_clients().cluster.alive_broker(node_id).is_none() {
         true => Err(ErrorCode::NetworkException.into()),
+        false => Ok(()),
+    }
+}
+
+/// A controller of Apache Kafka does not learn that this broker's file forbids deletions. kavka's does, and
+/// refuses them itself, so that they are in the audit trail.
+pub(super) fn check_own_ban(context: &RequestContext) -> Result<(), ApiError> {
+    let broker = &context.broker;
+    let is_banned = context.api_key == ApiKey::DeleteTopics && !broker.config.delete_topic_enable;
+    match is_banned && notes::broker_that_bans_deletions(&broker.metadata.load()).is_none() {
+        true => Err(deletion_ban(context.api_version, broker.node_id)),
         false => Ok(()),
     }
 }

@@ -14,8 +14,8 @@ use super::request_log;
 use crate::request_error::RequestError;
 use crate::row::{ApiRow, Handling};
 use crate::{Answer, ListenerScope, RequestContext, ResponseFrame, ResponsePart};
-use kavka_protocol::{ApiKey, ErrorCode, layout};
-use kavka_quota::{QuotaType, Throttle};
+use kavka_protocol::{ApiError, ApiKey, ErrorCode, layout};
+use kavka_quota::{LongPause, QuotaType, Throttle};
 use kavka_replica::log_dirs::disk_gate::take_long_work_time;
 
 /// Runs the handler of `row`, the API's entry in the router table. `request_bytes` includes the header.
@@ -25,6 +25,9 @@ pub(crate) async fn handle(
     body: Bytes,
     request_bytes: usize,
 ) -> Result<Answer, RequestError> {
+    if let Some(throttle) = rest_of_long_pause(context) {
+        return refuse_produce(row, context, body, throttle);
+    }
     let begin = || match request_log::is_on() {
         true => request_log::logged(context, &body, (row.handler)(context, body.clone())),
         false => (row.handler)(context, body),
@@ -38,6 +41,39 @@ pub(crate) async fn handle(
     };
     let throttle = charge(context, answer.as_ref().ok(), time, request_bytes);
     Ok(apply_throttle(context, answer?, throttle))
+}
+
+fn rest_of_long_pause(context: &RequestContext) -> Option<Throttle> {
+    if context.api_key != ApiKey::Produce {
+        return None;
+    }
+    let mut pause = context.connection.long_pause.lock();
+    let refusal = pause.as_mut()?.refusal();
+    pause.take_if(|_| refusal.is_none());
+    refusal
+}
+
+/// The connection is not muted, so that the requests behind this one are refused before they time out.
+fn refuse_produce(
+    row: &ApiRow,
+    context: &RequestContext,
+    body: Bytes,
+    throttle: Throttle,
+) -> Result<Answer, RequestError> {
+    context.count_throttle(throttle);
+    let message = format!("This client is far above its {}.", throttle.cause.key());
+    let frame = (row.refuse)(
+        context,
+        body,
+        &ApiError::new(ErrorCode::ThrottlingQuotaExceeded, message),
+    )?;
+    let (key, version) = (context.api_key, context.api_version);
+    Ok(Answer::Ready(with_throttle_time(
+        frame,
+        key,
+        version,
+        throttle.time_ms,
+    )))
 }
 
 /// Adds up the time in which the handler runs, and leaves out the time in which it waits. Work on large
@@ -88,7 +124,12 @@ fn charge(
     {
         // The controller has charged a forwarded request too, and its throttle time must not be lost.
         let by_controller = throttle_time_ms(frame, context.api_key, context.api_version);
-        by_time.at_least(by_controller.unwrap_or(0), QuotaType::Request)
+        let by_controller_ms = by_controller.unwrap_or(0);
+        // A long pause follows the limit of its cause. Kafka's metrics count any other as one for requests.
+        match by_controller_ms > quotas.announced_ms_max && context.is_strict_mutation().is_some() {
+            true => by_time.at_least(by_controller_ms, QuotaType::ControllerMutation),
+            false => by_time.at_least(by_controller_ms, QuotaType::Request),
+        }
     } else {
         by_time
     }
@@ -122,19 +163,50 @@ fn apply_throttle(context: &RequestContext, answer: Answer, throttle: Throttle) 
     if throttle.time_ms == 0 {
         return answer;
     }
-    context.count_throttle(throttle);
-    // The connection of a forwarded request serves other clients too. Their broker mutes the right one.
-    if !context.is_forwarded {
-        let mute = context.broker.quotas.mute(context.quota_client(), throttle);
-        *context.connection.mute.lock() = Some(mute);
-    }
+    // The connection of a forwarded request serves other clients too. Their broker mutes the right one, and
+    // must know the whole time for that.
+    let time_ms = if context.is_forwarded {
+        context.count_throttle(throttle);
+        throttle.time_ms
+    } else {
+        mute(context, throttle, !matches!(answer, Answer::Nothing))
+    };
     let (key, version) = (context.api_key, context.api_version);
-    let complete = move |frame| with_throttle_time(frame, key, version, throttle.time_ms);
+    let complete = move |frame| with_throttle_time(frame, key, version, time_ms);
     match answer {
         Answer::Ready(frame) => Answer::Ready(complete(frame)),
         Answer::Later(later) => Answer::Later(Box::pin(async move { later.await.map(complete) })),
         Answer::Nothing => Answer::Nothing,
     }
+}
+
+/// Returns the throttle time to announce.
+///
+/// A client that comes back after that time must be answered, or its request would time out. So the mute ends
+/// then, if refusals can make the quota hold. Otherwise it lasts for the whole pause, as in Kafka.
+fn mute(context: &RequestContext, mut throttle: Throttle, has_response: bool) -> i32 {
+    let (quotas, client, connection) = (
+        &context.broker.quotas,
+        context.quota_client(),
+        &context.connection,
+    );
+    let long_pause = LongPause::of(quotas, client, throttle);
+    let announced_ms = throttle.time_ms.min(quotas.announced_ms_max);
+    let software = connection.client_information.get();
+    if context.api_key == ApiKey::Produce
+        && has_response
+        && software.is_some_and(|it| it.pauses_and_retries())
+    {
+        connection.long_pause.lock().clone_from(&long_pause);
+        throttle.time_ms = announced_ms;
+    } else if throttle.cause == QuotaType::Fetch || context.is_strict_mutation() == Some(true) {
+        throttle.time_ms = announced_ms;
+    }
+    context.count_throttle(throttle);
+    let mut mute = quotas.mute(client, throttle);
+    mute.long_pause = long_pause;
+    *connection.mute.lock() = Some(mute);
+    announced_ms
 }
 
 /// Where the throttle time stands in an encoded response.

@@ -249,9 +249,9 @@ pub(super) async fn idle_topics(visit: &Visit) -> ConsoleResult {
         Err(error) => return unanswered("Clients", &error),
     };
     visit.cluster.add_groups_to(&mut usage).await;
-    let (mut topics, coverage) = usage.idle_topics(&metadata, filter.since_ms);
     let registry_topics = visit.cluster.registry_topics().await?;
-    topics.retain(|it| listing.matches(&it.topic) && !registry_topics.contains(&it.topic));
+    let (mut topics, coverage) = usage.idle_topics(&metadata, &registry_topics, filter.since_ms);
+    topics.retain(|it| listing.matches(&it.topic));
     let columns = [
         TableColumn::text("Topic"),
         TableColumn::number("Last written"),

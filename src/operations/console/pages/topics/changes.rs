@@ -23,7 +23,7 @@ const NAMED_GROUPS_MAX: usize = 10;
 
 async fn require_growable(visit: &Visit, topic: &NamedTopic<'_>) -> ConsoleResult<()> {
     let registry_topics = visit.cluster.registry_topics().await?;
-    if topic.may_grow() && !registry_topics.iter().any(|name| name == topic.name) {
+    if topic.may_grow(&registry_topics) {
         return Ok(());
     }
     Err(Problem::invalid(format!(

@@ -67,7 +67,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         }
         @if visit.may_change() {
             .buttons {
-                @if topic.may_grow() { a.button href=(topic.link("topic-grow")) { "Add partitions" } }
+                @if topic.may_grow(&[]) { a.button href=(topic.link("topic-grow")) { "Add partitions" } }
                 a.button.danger href=(topic.link("records-delete")) { "Delete records" }
                 a.button.danger href=(topic.link("topic-delete")) { "Delete the topic" }
             }

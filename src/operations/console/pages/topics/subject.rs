@@ -7,9 +7,8 @@ use crate::pages::refusal::{self, Need};
 use crate::reply::{ConsoleResult, Problem};
 use crate::view::{Page, text, widgets};
 use crate::visit::Visit;
-use kavka_cluster_client::internal_retention;
 use kavka_cluster_client::{Node, Partition, Topic};
-use kavka_concepts::{ConfigResource, TopicPartition};
+use kavka_concepts::{ConfigResource, OwnTopic, TopicPartition};
 use kavka_config::describe::ConfigSource::{self, DynamicDefaultBrokerConfig, StaticBrokerConfig};
 use kavka_config::topic_guards::protected_topics::{PROTECTED_TOPICS, ProtectedTopics};
 use kavka_protocol::ErrorCode;
@@ -114,8 +113,8 @@ impl<'a> NamedTopic<'a> {
 
     /// The cluster finds its own state by the number of such a topic's partitions. kavka's controller refuses
     /// to add any, but Apache Kafka's does not.
-    pub(super) fn may_grow(&self) -> bool {
-        !self.metadata.is_internal && !internal_retention::is_needed_by_cluster(self.name)
+    pub(super) fn may_grow(&self, registry_topics: &[String]) -> bool {
+        !self.metadata.is_internal && OwnTopic::of(self.name, registry_topics).is_none()
     }
 
     /// Stands in for the form of a change that cannot be made.
@@ -129,7 +128,7 @@ impl<'a> NamedTopic<'a> {
         let switch = self.config(visit, "remote.storage.enable").await;
         let is_tiered = switch.map(|switch| switch == "true");
         let registry_topics = visit.cluster.registry_topics().await.unwrap_or_default();
-        let warning = internal_retention::deletion_warning(self.name, &registry_topics);
+        let warning = OwnTopic::of(self.name, &registry_topics).map(|own| own.deletion_warning(self.name));
         html! {
             @if is_tiered == Some(true) { " The records are deleted from tiered storage too." }
             @if is_tiered.is_none() { " If the topic is tiered, the records are deleted from tiered storage too." }

@@ -12,7 +12,7 @@ use kavka_cluster_client::admin::reassignments::Reassignment;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_shell::java_style::joined;
-use kavka_shell::{Call, ToolResult, say};
+use kavka_shell::{Call, Manner, ToolError, ToolResult, say};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
@@ -119,7 +119,17 @@ pub(super) async fn verify(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolR
             "log_dir_moves": moves.iter().map(LogDirProgress::to_json).collect::<Vec<_>>(),
         }));
     }
-    Ok(())
+    // A replica reaches its log directory only with the move of its partition.
+    let is_stranded = |progress: &LogDirProgress<'_>| {
+        matches!(progress.state(), State::Elsewhere | State::Missing)
+            && !under_way.contains_key(&progress.replica.partition)
+    };
+    let has_failed =
+        partitions.iter().any(|it| it.state == State::Elsewhere) || moves.iter().any(is_stranded);
+    match has_failed && call.manner == Manner::Kavka {
+        true => Err(ToolError::Exit(2)),
+        false => Ok(()),
+    }
 }
 
 async fn log_dir_progress<'a>(

@@ -13,8 +13,8 @@ use super::super::log_files::{self, StoredBatch};
 use super::super::world::World;
 use super::{PartitionInvariants, registration};
 use crate::isolation::note;
-use kavka_concepts::ConfigResource;
 use kavka_concepts::copy_append::{MARK, MARK_KEY, MIRROR_STATE_TOPIC};
+use kavka_concepts::{ConfigResource, OwnTopic};
 use kavka_config::{LogConfig, dynamic_config};
 use kavka_log::{UnifiedLog, overrule_config};
 use kavka_metadata::MetadataImage;
@@ -312,7 +312,7 @@ pub(super) fn outdated_log(world: &World) -> Option<String> {
             if let Some(log) = partition.log(*id) {
                 let mut expected =
                     LogConfig::from_overrides(&of_broker, &configs.topic_overrides(&name.topic)).unwrap();
-                overrule_config(&name.topic, &mut expected);
+                overrule_config(OwnTopic::of(&name.topic, []), &mut expected);
                 let found = log.config();
                 if *found != expected {
                     return Some(format!("broker {id} has {name} with {found:?}, not {expected:?}"));
