@@ -19,6 +19,7 @@ pub struct HealingLink {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HealingOrders {
+    pub node_id: i32,
     pub mode: HealingMode,
     /// How long a broker must be dead before its replicas are rebuilt.
     pub delay: Duration,

@@ -9,6 +9,8 @@ pub const SELF_HEALING: &str = "kavka.self.healing";
 /// space and JSON.
 pub const JOURNAL: &str = "kavka.self.healing.journal";
 pub const HEALER_CLIENT_ID: &str = "kavka-self-healing";
+/// The broker of the task that is about the whole cluster.
+pub const NO_BROKER: i32 = -1;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -44,20 +46,36 @@ pub struct HealingReport {
     pub mode: HealingMode,
     pub is_elected: bool,
     pub tasks: Vec<HealingTask>,
+    /// It stands apart, because the tools of 0.4.0 cannot read a report with an unknown purpose in `tasks`.
+    pub task_of_racks: Option<HealingTask>,
+    /// The aim of the last task whose moves have ended, and when they did.
+    pub last_ended: Option<(String, i64)>,
     /// The partitions that it is moving. After it was switched off, these are the moves that must go on.
     pub moving: Vec<Partition>,
     /// Its throttle, while it moves anything.
     pub bytes_per_second: Option<u64>,
+    /// A lower rate that is stored for one broker, with that broker.
+    pub lower_rate: Option<(u64, i32)>,
     /// Why its rounds fail, if they have done so for a while.
     pub failure: Option<String>,
 }
 
-/// Something that self-healing does, or would like to do, for one broker.
+/// Something that self-healing does, or would like to do.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct HealingTask {
     pub purpose: HealingPurpose,
     pub broker: i32,
     pub stage: HealingStage,
+    #[serde(default)]
+    pub unmovable: Option<Unmovable>,
+}
+
+/// The partitions that the plan of a task cannot move.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Unmovable {
+    pub partitions: usize,
+    /// One or more sentences about the first of them.
+    pub reason: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -68,6 +86,7 @@ pub enum HealingPurpose {
     RelieveDisk,
     /// The broker is nearly empty, or one of its disks is.
     Fill,
+    SpreadOverRacks,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -83,7 +102,26 @@ pub enum HealingStage {
     Proposed { partitions: usize, bytes: u64 },
 }
 
+impl HealingReport {
+    pub fn all_tasks(&self) -> impl Iterator<Item = &HealingTask> {
+        self.tasks.iter().chain(&self.task_of_racks)
+    }
+}
+
+impl std::fmt::Display for Unmovable {
+    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.partitions {
+            1 => to.write_str(&self.reason),
+            count => write!(to, "{count} partitions cannot move. {}", self.reason),
+        }
+    }
+}
+
 impl HealingTask {
+    pub fn broker(&self) -> Option<i32> {
+        (self.broker != NO_BROKER).then_some(self.broker)
+    }
+
     /// Completes the sentence "Self-healing will ...".
     pub fn aim(&self) -> String {
         let broker = self.broker;
@@ -94,6 +132,7 @@ impl HealingTask {
             }
             HealingPurpose::RelieveDisk => format!("relieve the nearly full disk of broker {broker}"),
             HealingPurpose::Fill => format!("fill broker {broker} and its disks"),
+            HealingPurpose::SpreadOverRacks => "spread partitions over more racks".to_owned(),
         }
     }
 }

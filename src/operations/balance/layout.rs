@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::differences::Differences;
 use kavka_concepts::TopicPartition;
 
 /// A disk that is fuller than this gives replicas away.
@@ -21,10 +22,13 @@ pub struct Layout {
     pub(crate) partitions: Vec<PartitionLayout>,
     /// These brokers get no leaderships, because they are in maintenance or have a slow disk.
     pub(super) avoided_leaders: Vec<i32>,
+    /// These brokers get no replicas from others either.
+    pub(super) in_maintenance: BTreeSet<i32>,
     pub(super) topic_ids: BTreeMap<Arc<str>, u128>,
     /// For each topic, how long each live broker would keep its records. It is empty if all brokers agree.
     /// A topic whose retention is unknown has an entry without brokers.
     pub(super) retentions: BTreeMap<Arc<str>, BTreeMap<i32, Retention>>,
+    pub(super) differences: Differences,
 }
 
 /// What a broker keeps of a topic. `u64::MAX` means no limit.
@@ -33,6 +37,8 @@ pub(super) struct Retention {
     pub(super) ms: u64,
     pub(super) bytes: u64,
     pub(super) is_compacted: bool,
+    /// The topic is tiered, and the broker has no tiered storage. It would exit if it got a replica.
+    pub(super) lacks_tiers: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -158,7 +164,27 @@ impl Layout {
         retentions.get(&broker).is_none_or(|new| {
             present.any(|old| {
                 new.ms < old.ms || new.bytes < old.bytes || (new.is_compacted && !old.is_compacted)
-            })
+            }) || new.lacks_tiers
+        })
+    }
+
+    /// A sentence that says why the broker cannot store the partition, or why it would behave differently there.
+    pub(super) fn objection(&self, broker: i32, partition: &PartitionLayout) -> Option<String> {
+        let topic = &partition.name.topic;
+        if !self.would_keep_less(broker, partition) {
+            return self.differences.of(broker, topic).map(str::to_owned);
+        }
+        Some(match self.retentions.get(topic)?.get(&broker) {
+            None => {
+                format!("The retention of {topic} is unknown. A move needs DescribeConfigs on the topic.")
+            }
+            Some(it) if it.lacks_tiers => {
+                format!("Broker {broker} lacks the tiered storage that {topic} needs.")
+            }
+            Some(_) => format!(
+                "Broker {broker} would keep the records of {topic} for less time. Give the topic a retention and a \
+                 cleanup.policy of its own, or the brokers the same ones."
+            ),
         })
     }
 
@@ -200,6 +226,10 @@ impl Layout {
 impl Broker {
     pub(super) fn is_open(&self) -> bool {
         self.disks.iter().any(Disk::is_open)
+    }
+
+    pub(super) fn replica_count(&self) -> usize {
+        self.disks.iter().map(|disk| disk.replica_count).sum()
     }
 }
 

@@ -14,7 +14,8 @@
 //! cordon          keeps new replicas off what is drained
 //! emptiness       decides whether a drain is complete
 //! survey, layout  ask where the replicas are, and hold the answer
-//! retention       asks how long each broker would keep them
+//! defaults        asks which settings each topic would have on each broker
+//! differences     finds the brokers on which a topic would behave differently
 //! ```
 //!
 //! A *look* reads the `Layout` of the whole cluster. A *move* takes replicas of a partition to other brokers,
@@ -24,6 +25,8 @@
 mod advice;
 mod command;
 mod cordon;
+mod defaults;
+mod differences;
 mod emptiness;
 mod executor;
 mod flags;
@@ -33,7 +36,6 @@ pub mod planner;
 mod real_site;
 pub mod report;
 mod requests;
-mod retention;
 mod retire;
 mod state_file;
 pub mod survey;
@@ -44,4 +46,4 @@ use kavka_shell::Tool;
 
 pub use flags::MIN_DIFFERENCE_BYTES;
 
-pub const TOOLS: &[Tool] = &[flags::BALANCE, flags::DRAIN, flags::RETIRE];
+pub const TOOLS: &[Tool] = &[flags::BALANCE, flags::DRAIN, flags::RETIRE, retire::admit::TOOL];

@@ -58,7 +58,7 @@ fn broker_table(layout: &Layout, drain: &Drain, plan: &Plan) -> String {
         rows.push([
             broker.id.to_string(),
             broker.rack.clone().unwrap_or_else(|| "-".to_owned()),
-            state(broker, drain).to_owned(),
+            state(layout, broker, drain).to_owned(),
             change(|load| load.replicas.to_string()),
             change(|load| load.leaders.to_string()),
             change(|load| bytes(load.bytes)),
@@ -133,15 +133,17 @@ fn disk_table(layout: &Layout, plan: &Plan) -> String {
     }
 }
 
-pub fn state(broker: &Broker, drain: &Drain) -> &'static str {
+pub fn state(layout: &Layout, broker: &Broker, drain: &Drain) -> &'static str {
     if !broker.is_live {
         "down"
     } else if broker.disks.iter().any(|disk| drain.covers_disk(broker.id, disk)) {
         "draining"
-    } else if broker.disks.iter().any(|disk| disk.is_open()) {
-        "up"
-    } else {
+    } else if !broker.is_open() {
         "cordoned"
+    } else if layout.in_maintenance.contains(&broker.id) {
+        "maintenance"
+    } else {
+        "up"
     }
 }
 
@@ -194,6 +196,7 @@ pub fn reason(goal: Goal) -> &'static str {
         Goal::Drain => "empties what is drained or cordoned",
         Goal::Racks => "spreads the partition over more racks",
         Goal::DiskSpace => "relieves a full disk",
+        Goal::SameSettings => "keeps the topic's settings",
         Goal::TopicReplicas => "evens out the topic's replicas",
         Goal::BrokerReplicas => "evens out the brokers' replicas",
         Goal::Bytes => "evens out bytes",
@@ -257,7 +260,7 @@ pub(super) fn json(layout: &Layout, drain: &Drain, plan: &Plan) -> Value {
         brokers.push(json!({
             "id": broker.id,
             "rack": broker.rack,
-            "state": state(broker, drain),
+            "state": state(layout, broker, drain),
             "before": load_json(before),
             "after": load_json(after),
             "log_dirs": Vec::from_iter(disks_of(broker, disk_bytes).iter().map(disk_json)),

@@ -5,10 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
+use tokio::time::timeout;
 
+use super::defaults;
+use super::differences::{self, Listeners};
 use super::executor::Reports;
 use super::layout::{Broker, Disk, Drain, Layout, PartitionLayout, Replica};
-use super::retention;
+use kavka_client::{Address, Probe};
 use kavka_cluster_client::admin::log_dirs::LogDir;
 use kavka_cluster_client::admin::reassignments::Reassignment;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Node, Partition};
@@ -70,9 +73,27 @@ pub(super) async fn look(cluster: &Cluster) -> ToolResult<Layout> {
     })
 }
 
-/// A look for a plan, which must also know the brokers' retention and what they report.
+/// A look for a plan, which must also know how the brokers differ, and what they report.
 pub async fn look_to_plan(cluster: &Cluster) -> ToolResult<Layout> {
-    Ok(look_with_reports(cluster).await?.0)
+    let (mut layout, reports) = look_with_reports(cluster).await?;
+    let listeners = try_listeners(cluster, &reports.unwrap_or_default()).await;
+    differences::compare_listeners(&mut layout, &listeners, None);
+    Ok(layout)
+}
+
+/// This only connects, because the security settings of the other listeners are unknown here.
+pub(super) async fn try_listeners(cluster: &Cluster, reports: &Reports) -> Listeners {
+    let try_one = async |(name, host, port): &(String, String, u16)| {
+        let address = Address::new(host, *port);
+        let probe = timeout(REPORT_TIMEOUT, cluster.settings().connector.probe(&address)).await;
+        (name.clone(), (address, matches!(probe, Ok(Probe::Accepted(_)))))
+    };
+    let telling = reports.iter().filter(|(_, it)| !it.listeners.is_empty());
+    let tries = telling.map(async |(id, it)| {
+        let tried = join_all(it.listeners.iter().map(try_one)).await;
+        (*id, BTreeMap::from_iter(tried))
+    });
+    Listeners::from_iter(join_all(tries).await)
 }
 
 /// The reports fail if a live broker does not answer, because its silence must not pass for a lack of damage.
@@ -82,7 +103,8 @@ pub(super) fn look_with_reports(
     Box::pin(async move {
         let mut layout = look(cluster).await?;
         let impatient = impatient(cluster, BROKER_TIMEOUT);
-        retention::add_to(&mut layout, &impatient).await?;
+        defaults::add_to(&mut layout, &impatient).await?;
+        differences::compare_racks(&mut layout);
         let mut reports = Reports::new();
         let mut silence = Ok(());
         for (id, answer) in ask_for_reports(&impatient, |id| layout.is_live(id)).await {
@@ -91,10 +113,12 @@ pub(super) fn look_with_reports(
                 Err(error) => silence = Err(error),
             }
         }
-        let avoided = reports
+        layout.in_maintenance = reports
             .values()
-            .flat_map(|it| it.in_maintenance.iter().copied().chain(it.slow_broker));
-        layout.avoided_leaders = Vec::from_iter(BTreeSet::from_iter(avoided));
+            .flat_map(|it| it.in_maintenance.clone())
+            .collect();
+        let slow = BTreeSet::from_iter(reports.values().filter_map(|it| it.slow_broker));
+        layout.avoided_leaders = Vec::from_iter(&layout.in_maintenance | &slow);
         heed_full_disks(&mut layout, &reports);
         Ok((layout, silence.map(|()| reports)))
     })
@@ -159,9 +183,9 @@ pub(super) fn damaged_ranges(report: &NodeReport) -> impl Iterator<Item = (Topic
     })
 }
 
-fn impatient(cluster: &Cluster, timeout: Duration) -> Cluster {
-    let timeout = timeout.min(cluster.settings().call_timeout);
-    cluster.with_timeouts(timeout, timeout)
+fn impatient(cluster: &Cluster, patience: Duration) -> Cluster {
+    let patience = patience.min(cluster.settings().call_timeout);
+    cluster.with_timeouts(patience, patience)
 }
 
 /// Log directories on one file system report the same size, and about the same free space.

@@ -6,6 +6,7 @@ use super::overview::{BrokerState, Overview};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::NodeReport;
 use kavka_concepts::self_healing::{HealingMode, HealingReport, HealingStage, HealingTask};
+use kavka_shell::units::duration;
 
 /// The report of the elected broker, or else of another one that could heal.
 #[derive(Debug, Clone, Copy)]
@@ -36,13 +37,10 @@ impl<'a> Healing<'a> {
 
     /// The tasks that need no person, because they run or will begin.
     pub(crate) fn tasks_in_hand(&self) -> impl Iterator<Item = &'a HealingTask> + use<'a> {
-        let tasks = if self.is_at_work() {
-            &*self.report.tasks
-        } else {
-            &[]
-        };
-        (tasks.iter())
-            .filter(|it| matches!(it.stage, HealingStage::Due { .. } | HealingStage::Running { .. }))
+        let is_at_work = self.is_at_work();
+        self.report.all_tasks().filter(move |it| {
+            is_at_work && matches!(it.stage, HealingStage::Due { .. } | HealingStage::Running { .. })
+        })
     }
 
     pub fn has_task_in_hand(&self) -> bool {
@@ -64,9 +62,15 @@ impl<'a> Healing<'a> {
 impl std::fmt::Display for Healing<'_> {
     fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         to.write_str(self.report.mode.name())?;
-        match self.report.mode != HealingMode::Off && self.report.is_elected {
-            true => write!(to, ", done by broker {}", self.broker),
-            false => Ok(()),
+        if self.report.mode != HealingMode::Off && self.report.is_elected {
+            write!(to, ", done by broker {}", self.broker)?;
+        }
+        match &self.report.last_ended {
+            Some((aim, at_ms)) => {
+                let age = duration(self.now_ms.saturating_sub(*at_ms));
+                write!(to, "; its moves to {aim} ended {age} ago")
+            }
+            None => Ok(()),
         }
     }
 }

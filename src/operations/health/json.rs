@@ -69,7 +69,7 @@ fn healing_json(
         report,
     }: Healing<'_>,
 ) -> Value {
-    let tasks = report.tasks.iter().map(|task| {
+    let tasks = report.all_tasks().map(|task| {
         let mut document = match &task.stage {
             HealingStage::Due { at_ms } => {
                 json!({ "stage": "due", "in_ms": at_ms.saturating_sub(now_ms).max(0) })
@@ -82,7 +82,8 @@ fn healing_json(
                 json!({ "stage": "proposed", "partitions": partitions, "bytes": bytes })
             }
         };
-        (document["purpose"], document["broker"]) = (json!(task.purpose), json!(task.broker));
+        (document["purpose"], document["broker"]) = (json!(task.purpose), json!(task.broker()));
+        document["unmovable"] = json!(task.unmovable);
         document
     });
     let moving = report

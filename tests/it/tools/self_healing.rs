@@ -10,6 +10,7 @@ use crate::diagnosis::reports::report;
 use crate::setup::configs::{BROKER, SET, alter, altered};
 use crate::support::cluster::{CONTROLLER_ID, Cluster};
 use crate::support::node::wait_until;
+use crate::support::ports::Port;
 use crate::support::topic;
 
 const SETTINGS: [(&str, &str); 3] = [
@@ -21,6 +22,7 @@ const SETTINGS: [(&str, &str); 3] = [
 ];
 /// Three replicas of four partitions, evenly on four brokers.
 const EVEN: [&[i32]; 4] = [&[1, 2, 3], &[2, 3, 4], &[3, 4, 1], &[4, 1, 2]];
+const ON_THREE: [&[i32]; 4] = [&[1, 2, 3], &[2, 3, 1], &[3, 1, 2], &[1, 3, 2]];
 const RECORDS: usize = 10;
 const HOLDING_RATE: &str = "1";
 const AMPLE_RATE: &str = "123456789";
@@ -273,4 +275,127 @@ fn failed_disk_is_rebuilt() {
     fs::rename(&second, second.with_file_name("away")).unwrap();
     wait_until_on(&cluster, 1, &[2, 3]);
     wait_until("the throttle is gone", || !has_throttle(&mut cluster));
+}
+
+/// The brokers 1 to 3 have the topic, and `prepare` makes the empty broker 4 differ from them.
+fn with_unfit_broker(prepare: impl FnOnce(&mut Cluster)) -> Cluster {
+    let mut cluster = formatted(4);
+    prepare(&mut cluster);
+    let cluster = cluster.started();
+    create_with_records(&cluster, "orders", &ON_THREE, &[]);
+    switch(&cluster, "on");
+    cluster
+}
+
+#[test]
+fn broker_with_a_lower_limit_is_not_filled_but_follows_if_replicas_are_lost() {
+    const DIFFERENCE: &str = "On broker 4, orders would have message.max.bytes=20000 instead of 1048588.";
+    let mut cluster = with_unfit_broker(|it| it.node(4).configure(&[("message.max.bytes", "20000")]));
+    let operator = Operator::at(cluster.node(2));
+    operator.sees("self_healing", DIFFERENCE);
+    assert!(operator.run("balance", "").contains(DIFFERENCE));
+    assert!(operator.run("drain", "--broker 1").contains(DIFFERENCE));
+    wait_for_assignment(&cluster, &ON_THREE);
+
+    cluster.node(1).kill();
+    wait_until_on(&cluster, 4, &[2, 3, 4]);
+    (0..4).for_each(|index| wait_for_replicas(&cluster, index, "broker 4 is last", |it| it[2] == 4));
+}
+
+#[test]
+fn broker_is_filled_only_once_its_listener_for_clients_answers() {
+    let (ports, closed) = ([(); 4].map(|()| Port::free()), Port::free());
+    let listen = |cluster: &mut Cluster, id: i32, advertised: &Port| {
+        let node = cluster.node(id);
+        let with = |port: &Port| {
+            format!(
+                "PLAINTEXT://{},CLIENT://127.0.0.1:{}",
+                node.address(),
+                port.number()
+            )
+        };
+        let (own, advertised) = (with(&ports[id as usize - 1]), with(advertised));
+        node.configure(&[
+            ("listeners", &own),
+            ("advertised.listeners", &advertised),
+            (
+                "listener.security.protocol.map",
+                "PLAINTEXT:PLAINTEXT,CLIENT:PLAINTEXT,CONTROLLER:PLAINTEXT",
+            ),
+        ]);
+    };
+    let mut cluster = with_unfit_broker(|cluster| {
+        (1..=3).for_each(|id| listen(cluster, id, &ports[id as usize - 1]));
+        listen(cluster, 4, &closed);
+    });
+    Operator::at(cluster.node(1)).sees("self_healing", "The listener CLIENT of broker 4 does not answer");
+    wait_for_assignment(&cluster, &ON_THREE);
+
+    cluster.node(4).terminate();
+    listen(&mut cluster, 4, &ports[3]);
+    cluster.node(4).start_again();
+    Operator::at(cluster.node(1)).waits_for("broker 4 to be filled", |_, document| {
+        (document["brokers"][3]["replicas"] == 3).then_some(())
+    });
+}
+
+#[test]
+fn broker_without_tiered_storage_gets_no_tiered_replica() {
+    let (mut cluster, store) = (formatted(3), tempfile::tempdir().unwrap());
+    let url = format!("file://{}", store.path().display());
+    (1..=2).for_each(|id| cluster.node(id).configure(&[("kavka.remote.storage.url", &url)]));
+    let mut cluster = cluster.started();
+    let assignment: [&[i32]; 4] = [&[1, 2]; 4];
+    create_with_records(
+        &cluster,
+        "orders",
+        &assignment,
+        &[("remote.storage.enable", "true")],
+    );
+    switch(&cluster, "on");
+    cluster.node(2).kill();
+    wait_for_stage(
+        &cluster,
+        2,
+        "waiting",
+        "Broker 3 lacks the tiered storage that orders needs.",
+    );
+    assert!(cluster.node(3).exit_status().is_none());
+}
+
+#[test]
+fn partitions_in_too_few_racks_are_named_and_then_spread() {
+    let mut cluster = formatted(4);
+    for (id, rack) in (1..).zip(["east", "east", "west", "west"]) {
+        cluster.node(id).configure(&[("broker.rack", rack)]);
+    }
+    let mut cluster = cluster.started();
+    create_with_records(&cluster, "orders", &[&[1, 2], &[3, 4], &[1, 3], &[2, 4]], &[]);
+    let operator = Operator::at(cluster.node(1));
+    operator.sees("too_few_racks", "2 partitions are in fewer racks");
+    switch(&cluster, "on");
+    for index in 0..4 {
+        wait_for_replicas(&cluster, index, "it is in both racks", |it| {
+            it.len() == 2 && (it[0] > 2) != (it[1] > 2)
+        });
+        assert_eq!(cluster.values("orders", index).len(), RECORDS);
+    }
+    wait_until("status tells of the end", || {
+        operator
+            .status("")
+            .1
+            .contains("its moves to spread partitions over more racks ended")
+    });
+}
+
+#[test]
+fn forecast_names_what_cannot_be_rebuilt_and_keeps_the_advice() {
+    let mut cluster = with_orders(3, &ON_THREE);
+    cluster.create_topic("clicks", &[&[1, 3]], &[]);
+    set(&cluster, "", "kavka.self.healing.delay.ms", "1800000");
+    switch(&cluster, "on");
+    cluster.node(3).terminate();
+    let operator = Operator::at(cluster.node(1));
+    operator.sees("broker_down", "4 partitions cannot move");
+    operator.sees("broker_down", "start another broker in its place");
 }

@@ -39,6 +39,7 @@ impl MetadataPublisher for HealingPublisher {
         let [stored, _] = stored_configs(image, config.node_id);
         let running = image.cluster.brokers.values().filter(|it| !it.fenced);
         let orders = HealingOrders {
+            node_id: config.node_id,
             mode: HealingMode::of(&config.kavka_self_healing),
             delay: millis(config.kavka_self_healing_delay_ms),
             deletion_delay: millis(config.log_config.file_delete_delay_ms),

@@ -186,6 +186,17 @@ impl<'a, S: Site> Executor<'a, S> {
         self.pacer.rates_of_brokers.extend(rates);
     }
 
+    /// The lowest rate that is stored for one broker and still limits our moves, with that broker.
+    pub(super) fn lowest_rate_of_a_broker(&self) -> Option<(u64, i32)> {
+        let heeded = self.pacer.rates_of_brokers.iter();
+        let heeded = heeded.filter(|(key, _)| !self.pacer.too_low.contains(key));
+        let rates = heeded.filter_map(|((owner, _), rate)| match owner {
+            Owner::Broker(id) => Some((rate.as_ref()?.parse().ok()?, *id)),
+            _ => None,
+        });
+        rates.min()
+    }
+
     /// The rate that the pacer finds right for our moves now.
     pub(super) fn adapt_rate(&mut self, now: Duration, layout: &Layout, reports: &Reports) -> u64 {
         self.pacer

@@ -114,8 +114,10 @@ fn is_current(layout: &Layout, partition: &PartitionLayout, change: &Change) -> 
         let Some(broker) = layout.broker(to.broker) else {
             return false;
         };
+        let takes_it =
+            !layout.would_keep_less(to.broker, partition) && !layout.in_maintenance.contains(&to.broker);
         broker.is_live
-            && (change.before.contains(&to.broker) || !layout.would_keep_less(to.broker, partition))
+            && (change.before.contains(&to.broker) || takes_it)
             && broker
                 .disks
                 .get(disk_at(layout, to))

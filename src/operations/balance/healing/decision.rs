@@ -9,17 +9,17 @@ use std::time::Duration;
 
 use super::filling::Filling;
 use super::needs::{self, Need, Standing};
+use super::planning::{self, Kind, amount, held};
 use super::watch::{Condition, Times, Watch};
 use super::{Survey, Task};
 use crate::executor::journal::Journal;
-use crate::executor::progress::left_bytes;
 use crate::executor::schedule::Schedule;
 use crate::executor::{Pace, Refusals};
-use crate::layout::{Drain, FILL_PERCENT, FULL_PERCENT, Layout, PartitionLayout};
-use crate::planner::{self, Bounds, Change, Goal, Plan, Scope};
+use crate::layout::{FULL_PERCENT, Layout, PartitionLayout};
+use crate::planner::{Change, Plan};
 use crate::survey::damage;
 use kavka_concepts::TopicPartition;
-use kavka_concepts::self_healing::{HealingMode, HealingPurpose, HealingStage};
+use kavka_concepts::self_healing::{HealingMode, HealingPurpose, HealingStage, Unmovable};
 
 /// A config holds 32,767 characters. The journal must fit with the moves that have just ended and those that
 /// begin, so each of these gets under half.
@@ -27,20 +27,12 @@ const JOURNAL_CHARS_FOR_MOVES: usize = 14_000;
 /// The journal names a move's topic up to three times, and has about this much besides.
 const CHARS_OF_MOVE: usize = 330;
 
-/// The tasks of one kind share a plan. An earlier kind goes first. A relief is short, and a disk that runs
-/// full takes more replicas out of sync.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
-    Relief,
-    Rebuild,
-    Fill,
-}
-
 /// What a plan rests on. While this stays, a new plan would be much like the last.
 #[derive(Debug, Clone, PartialEq)]
 struct Shape {
     /// For each broker and each of its disks, the number of replicas and whether it takes more.
     disks: Vec<(i32, Vec<(usize, bool)>)>,
+    in_maintenance: BTreeSet<i32>,
     tasks: BTreeSet<Task>,
     mode: HealingMode,
 }
@@ -52,6 +44,7 @@ struct Attempt {
     at: Duration,
     /// What is said of each task while no move for it runs.
     outcomes: BTreeMap<Task, Standing>,
+    unmovable: BTreeMap<Task, Unmovable>,
 }
 
 /// The plan that is being carried out.
@@ -67,6 +60,8 @@ pub(super) struct Decider {
     watch: Watch,
     course: Option<Course>,
     attempts: BTreeMap<Kind, Attempt>,
+    /// The same for the tasks that are not due yet.
+    forecasts: BTreeMap<Kind, Attempt>,
     /// The tasks that have moves, whether these run or wait.
     active: BTreeSet<Task>,
     filling: Filling,
@@ -83,16 +78,6 @@ pub(super) struct Decision<'a> {
     pub(super) needs: Vec<Need>,
 }
 
-impl Kind {
-    fn of((purpose, _): &Task) -> Self {
-        match purpose {
-            HealingPurpose::RelieveDisk => Self::Relief,
-            HealingPurpose::RebuildBroker | HealingPurpose::RebuildDisk => Self::Rebuild,
-            HealingPurpose::Fill => Self::Fill,
-        }
-    }
-}
-
 impl Shape {
     fn of(survey: &Survey, tasks: BTreeSet<Task>) -> Self {
         let disks = survey.layout.brokers.iter().map(|broker| {
@@ -101,6 +86,7 @@ impl Shape {
         });
         Self {
             disks: disks.collect(),
+            in_maintenance: survey.orders.in_maintenance.clone(),
             tasks,
             mode: survey.orders.mode,
         }
@@ -122,7 +108,9 @@ impl Decider {
             match purpose {
                 HealingPurpose::RebuildBroker => self.watch.count_as_old(Condition::Dead(*id)),
                 HealingPurpose::Fill => self.filling.count_plan(*id),
-                HealingPurpose::RebuildDisk | HealingPurpose::RelieveDisk => {}
+                HealingPurpose::RebuildDisk
+                | HealingPurpose::RelieveDisk
+                | HealingPurpose::SpreadOverRacks => {}
             }
             self.active.insert(*task);
         }
@@ -157,8 +145,9 @@ impl Decider {
         if survey.orders.mode == HealingMode::Off {
             needs.clear();
         }
-        for kind in [Kind::Relief, Kind::Rebuild, Kind::Fill] {
+        for kind in Kind::ALL {
             self.consider(kind, survey, &mut needs, is_busy);
+            self.foresee(kind, survey, &mut needs, is_busy);
         }
         self.show_progress(&running, &mut needs);
         let starting = self.take_next(survey, &running, is_busy);
@@ -236,10 +225,10 @@ impl Decider {
 
     fn end_tasks(&mut self, survey: &Survey, running: &[&PartitionLayout]) {
         self.course.take_if(|it| it.waiting.is_empty());
-        for task @ (purpose, id) in self.active.clone() {
+        for task @ (_, id) in self.active.clone() {
             if amount(task, self.waiting(), running).0 == 0 {
                 self.active.remove(&task);
-                if purpose != HealingPurpose::Fill {
+                if Kind::of(&task).is_urgent() {
                     self.watch.end_turn(id, Times::of(&survey.orders));
                 }
             }
@@ -253,7 +242,7 @@ impl Decider {
             // A relief goes on below the mark at which it began.
             Kind::Relief => true,
             Kind::Rebuild => ready == course.tasks,
-            Kind::Fill => ready.is_superset(&(&course.tasks & &self.active)),
+            Kind::Fill | Kind::Racks => ready.is_superset(&(&course.tasks & &self.active)),
         };
         let mut moves = course.waiting.iter().flat_map(|it| &it.moves);
         let orders = &survey.orders;
@@ -284,11 +273,9 @@ impl Decider {
             return;
         }
         let must_wait =
-            self.course.as_ref().is_some_and(|it| it.kind <= kind) || (kind == Kind::Fill && is_busy);
+            self.course.as_ref().is_some_and(|it| it.kind <= kind) || (!kind.is_urgent() && is_busy);
         let shape = Shape::of(survey, tasks);
-        let settling = Times::of(&survey.orders).settling;
-        let is_recent = |it: &Attempt| it.shape == shape && self.watch.now - it.at < settling;
-        if !must_wait && !self.attempts.get(&kind).is_some_and(is_recent) {
+        if !must_wait && !self.is_recent(self.attempts.get(&kind), survey, &shape) {
             self.attempt(kind, survey, shape.clone());
         }
         for need in needs.iter_mut().filter(|it| shape.tasks.contains(&it.task)) {
@@ -300,32 +287,83 @@ impl Decider {
                 Some(outcome) if !must_wait || *outcome != Standing::READY => outcome.clone(),
                 _ => Standing::waiting("Its other moves come first."),
             };
+            need.unmovable = self.unmovable(need.task);
         }
     }
 
-    fn attempt(&mut self, kind: Kind, survey: &Survey, shape: Shape) {
-        let mut plan = self.plan(kind, survey, &shape.tasks);
-        let (mut outcomes, mut tasks) = (BTreeMap::new(), BTreeSet::new());
+    fn is_recent(&self, last: Option<&Attempt>, survey: &Survey, shape: &Shape) -> bool {
+        last.is_some_and(|it| it.shape == *shape && self.now() - it.at < Times::of(&survey.orders).settling)
+    }
+
+    fn unmovable(&self, task: Task) -> Option<Unmovable> {
+        self.attempts.get(&Kind::of(&task))?.unmovable.get(&task).cloned()
+    }
+
+    /// Plans for the tasks of this kind that are not due yet, as if they were. While moves run the cluster
+    /// changes in each round, so then the last forecast stands.
+    fn foresee(&mut self, kind: Kind, survey: &Survey, needs: &mut [Need], is_busy: bool) {
+        let is_coming = |it: &Need| {
+            Kind::of(&it.task) == kind && matches!(it.standing, Standing::DueIn(time) if !time.is_zero())
+        };
+        let tasks = BTreeSet::from_iter(needs.iter().filter(|it| is_coming(it)).map(|it| it.task));
+        if tasks.is_empty() {
+            self.forecasts.remove(&kind);
+            return;
+        }
+        let (shape, last) = (Shape::of(survey, tasks), self.forecasts.get(&kind));
+        let stands = is_busy && last.is_some_and(|it| it.shape.tasks == shape.tasks);
+        if !stands && !self.is_recent(last, survey, &shape) {
+            self.forecasts.insert(kind, self.plan(kind, survey, shape).1);
+        }
+        let forecast = &self.forecasts[&kind];
+        for need in needs.iter_mut().filter(|it| is_coming(it)) {
+            need.unmovable = forecast.unmovable.get(&need.task).cloned();
+            if let Some(waiting @ Standing::Known(HealingStage::Waiting { .. })) =
+                forecast.outcomes.get(&need.task)
+            {
+                need.standing = waiting.clone();
+            }
+        }
+    }
+
+    fn plan(&self, kind: Kind, survey: &Survey, shape: Shape) -> (Plan, Attempt) {
+        let plan = planning::plan(kind, survey, &shape.tasks, &self.watch, &self.filling.found);
+        let (mut outcomes, mut unmovable) = (BTreeMap::new(), BTreeMap::new());
         for &task in &shape.tasks {
+            unmovable.extend(planning::unmovable(task, &survey.layout, &plan).map(|it| (task, it)));
             let outcome = match amount(task, &plan.changes, &[]) {
-                (0, _) => {
-                    if kind == Kind::Fill {
-                        self.filling.count_empty_plan(task.1);
-                    }
-                    Standing::waiting(lack_of_moves(kind, &plan))
-                }
+                (0, _) => Standing::waiting(planning::lack_of_moves(kind, unmovable.get(&task))),
                 (partitions, bytes) if survey.orders.mode == HealingMode::DryRun => {
                     Standing::Known(HealingStage::Proposed { partitions, bytes })
                 }
-                _ => {
-                    if kind == Kind::Fill {
-                        self.filling.count_plan(task.1);
-                    }
-                    tasks.insert(task);
-                    Standing::READY
-                }
+                _ => Standing::READY,
             };
             outcomes.insert(task, outcome);
+        }
+        let at = self.now();
+        (
+            plan,
+            Attempt {
+                shape,
+                at,
+                outcomes,
+                unmovable,
+            },
+        )
+    }
+
+    fn attempt(&mut self, kind: Kind, survey: &Survey, shape: Shape) {
+        let (mut plan, attempt) = self.plan(kind, survey, shape);
+        let mut tasks = BTreeSet::new();
+        for (&task, outcome) in &attempt.outcomes {
+            match outcome {
+                Standing::DueIn(_) if kind == Kind::Fill => self.filling.count_plan(task.1),
+                Standing::Known(HealingStage::Waiting { .. }) if kind == Kind::Fill => {
+                    self.filling.count_empty_plan(task.1)
+                }
+                _ => {}
+            }
+            tasks.extend((*outcome == Standing::READY).then_some(task));
         }
         if !tasks.is_empty() {
             self.drop_course();
@@ -333,37 +371,10 @@ impl Decider {
             let in_sync = |it: &Change| survey.layout.partition(&it.partition).map(|it| it.isr.len());
             plan.changes.sort_by_cached_key(in_sync);
             self.active.extend(tasks);
-            let (tasks, waiting) = (shape.tasks.clone(), plan.changes);
+            let (tasks, waiting) = (attempt.shape.tasks.clone(), plan.changes);
             self.course = Some(Course { kind, tasks, waiting });
         }
-        let at = self.now();
-        self.attempts.insert(kind, Attempt { shape, at, outcomes });
-    }
-
-    fn plan(&self, kind: Kind, survey: &Survey, tasks: &BTreeSet<Task>) -> Plan {
-        let layout = &survey.layout;
-        let ids = |purpose| BTreeSet::from_iter(tasks.iter().filter(|it| it.0 == purpose).map(|it| it.1));
-        let drain = Drain {
-            brokers: ids(HealingPurpose::RebuildBroker),
-            failed: ids(HealingPurpose::RebuildDisk),
-            ..Drain::default()
-        };
-        let mut bounds = Bounds {
-            scope: Scope::Rebuild,
-            idle_brokers: survey.orders.in_maintenance.clone(),
-            held: held(survey, kind),
-        };
-        match kind {
-            Kind::Rebuild => {}
-            Kind::Relief => bounds.scope = Scope::FullDisks(ids(HealingPurpose::RelieveDisk)),
-            Kind::Fill => {
-                let filled = ids(HealingPurpose::Fill);
-                // The other brokers that have too little must still rest.
-                bounds.idle_brokers.extend(&self.filling.found - &filled);
-                bounds.scope = Scope::Around(filled);
-            }
-        }
-        planner::plan_within(layout, &needs::wishes(drain), &bounds)
+        self.attempts.insert(kind, attempt);
     }
 
     fn show_progress(&self, running: &[&PartitionLayout], needs: &mut Vec<Need>) {
@@ -372,7 +383,11 @@ impl Decider {
             if partitions > 0 {
                 needs.retain(|it| it.task != task);
                 let standing = Standing::Known(HealingStage::Running { partitions, bytes });
-                needs.push(Need { task, standing });
+                needs.push(Need {
+                    task,
+                    standing,
+                    unmovable: self.unmovable(task),
+                });
             }
         }
         needs.sort_unstable_by_key(|it| it.task);
@@ -420,54 +435,4 @@ fn ready_tasks(needs: &[Need], kind: Kind) -> BTreeSet<Task> {
         .map(|it| it.task)
         .filter(|it| Kind::of(it) == kind)
         .collect()
-}
-
-/// The partitions to leave alone. If a broker's replica is damaged, any other may be the last sound one. A
-/// fill does not add to the work of a partition that has a replica out of sync.
-fn held(survey: &Survey, kind: Kind) -> BTreeSet<TopicPartition> {
-    let mut held = BTreeSet::from_iter(damage(&survey.reports).into_iter().map(|(name, _)| name));
-    if kind == Kind::Fill {
-        let lagging = survey
-            .layout
-            .partitions
-            .iter()
-            .filter(|it| it.isr.len() < it.replicas.len());
-        held.extend(lagging.map(|it| it.name.clone()));
-    }
-    held
-}
-
-/// How many partitions, and how many of their bytes, are left to move for the task.
-fn amount((purpose, id): Task, waiting: &[Change], running: &[&PartitionLayout]) -> (usize, u64) {
-    let is_fill = purpose == HealingPurpose::Fill;
-    let is_part = |change: &&Change| {
-        let mut moves = change.moves.iter();
-        moves.any(|it| it.from.broker == id || (is_fill && it.to.broker == id))
-    };
-    let is_running_part = |it: &&&PartitionLayout| {
-        let changes_disk = it
-            .replicas
-            .iter()
-            .any(|it| it.broker == id && it.future.is_some());
-        changes_disk || it.removing.iter().any(|it| it.broker == id) || (is_fill && it.adding.contains(&id))
-    };
-    let waiting = waiting.iter().filter(is_part).map(Change::bytes_to_copy);
-    let sizes = waiting.chain(running.iter().filter(is_running_part).map(|it| left_bytes(it)));
-    sizes.fold((0, 0), |(count, sum), bytes| {
-        (count + 1, bytes.saturating_add(sum))
-    })
-}
-
-fn lack_of_moves(kind: Kind, plan: &Plan) -> String {
-    let mut unmet = plan.unmet.iter().filter(|it| it.goal == Goal::Drain);
-    match (kind, unmet.next()) {
-        (Kind::Rebuild, Some(first)) => match unmet.count() {
-            0 => first.explanation.clone(),
-            more => format!("{} {more} more cannot move either.", first.explanation),
-        },
-        (Kind::Relief, _) => format!(
-            "None of its replicas may move to a disk that stays below {FILL_PERCENT} %, or the broker is cordoned."
-        ),
-        _ => "None of the replicas in question may move now.".to_owned(),
-    }
 }

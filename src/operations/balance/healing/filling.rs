@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::Survey;
 use super::needs::wishes;
 use super::watch::{Times, Watch};
-use crate::layout::{Broker, Disk, Drain};
-use crate::planner::{self, Bounds};
+use crate::layout::{Broker, Disk, Drain, Layout};
+use crate::planner;
 
 /// A plan may be interrupted or lose some of its changes, so a fill goes on until a new plan finds nothing to
 /// do. But a cluster may change faster than it can be balanced.
@@ -72,7 +72,7 @@ fn underfilled(survey: &Survey, unfinished: &BTreeMap<i32, u32>) -> BTreeSet<i32
     let is_nearly_empty = |now: u64, due: u64| now < due / 4;
     // A plan takes seconds in a large cluster, so none is made unless some broker or disk is far behind.
     let open = || layout.brokers.iter().filter(|it| it.is_open());
-    let counts = || open().map(|it| it.disks.iter().map(|disk| disk.replica_count).sum::<usize>());
+    let counts = || open().map(Broker::replica_count);
     let has_uneven_disks = |broker: &Broker| {
         let sizes = || {
             broker
@@ -87,7 +87,9 @@ fn underfilled(survey: &Survey, unfinished: &BTreeMap<i32, u32>) -> BTreeSet<i32
     if !is_uneven && !open().any(has_uneven_disks) && unfinished.is_empty() {
         return BTreeSet::new();
     }
-    let plan = planner::plan_within(layout, &wishes(Drain::default()), &Bounds::default());
+    // A broker that may not be filled is found too, so that its task can say why.
+    let unhindered = Layout::new(layout.brokers.clone(), layout.partitions.clone());
+    let plan = planner::plan(&unhindered, &wishes(Drain::default()));
     let mut found = BTreeSet::new();
     for ((broker, [before, after]), disks) in layout.brokers.iter().zip(&plan.loads).zip(&plan.disk_bytes) {
         let mut disks = disks.iter().filter(|_| broker.disks.len() > 1);

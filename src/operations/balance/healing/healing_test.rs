@@ -1,6 +1,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::differences::{Settings, compare_settings};
 use crate::executor::Refusals;
 use crate::executor::journal::Journal;
 use crate::layout::{Broker, Retention};
@@ -176,6 +177,7 @@ fn it_waits_and_says_why() {
         ms,
         bytes: u64::MAX,
         is_compacted: false,
+        lacks_tiers: false,
     };
     forgetful.survey.layout.partitions.truncate(1);
     let retentions = [
@@ -483,4 +485,106 @@ fn own_copy_between_disks_stays_its_own_across_a_restart() {
             .decide(&model.survey, ROUND, &mut model.journal, Refusals::new());
         assert_eq!(model.journal.started.contains_key(&name), is_running);
     }
+}
+
+fn with_other_limit_on(model: &mut Model, id: i32) {
+    let limit = |value: &str| Settings::from([("message.max.bytes", value.to_owned())]);
+    let others = Vec::from_iter(model.survey.registered.keys().copied().filter(|it| *it != id));
+    let kinds = [(limit("5"), others), (limit("1"), vec![id])];
+    compare_settings(&mut model.survey.layout, &[("t".to_owned(), kinds.into())].into());
+}
+
+#[test]
+fn broker_that_differs_is_not_filled_but_takes_lost_replicas_as_a_follower() {
+    let mut model = Model::new(4, 3, None);
+    with_other_limit_on(&mut model, 3);
+    assert_eq!(model.run_minutes(100), 0);
+    model.assert_waits("On broker 3, t would have message.max.bytes=1 instead of 5.");
+
+    model.set_running(0, false);
+    assert_eq!((model.run_minutes(100), model.count(3)), (24, 24));
+    let mut partitions = model.survey.layout.partitions.iter();
+    assert!(partitions.all(|it| it.replicas[2].broker == 3));
+}
+
+#[test]
+fn rebuild_and_relief_prefer_the_brokers_that_do_not_differ() {
+    let mut dead = Model::new(5, 3, None);
+    dead.survey.layout.partitions.truncate(6);
+    dead.set_running(0, false);
+    let mut full = Model::new(5, 4, None);
+    let disk = &mut full.survey.layout.brokers[0].disks[0];
+    (disk.other_bytes, disk.is_alone) = (72 * GIB, true);
+    for mut model in [dead, full] {
+        with_other_limit_on(&mut model, 4);
+        assert!(model.run_minutes(100) > 0);
+        assert_eq!(model.count(4), 0);
+    }
+}
+
+#[test]
+fn broker_without_tiered_storage_gets_no_tiered_replica() {
+    let mut model = Model::new(4, 3, None);
+    let retention = |id| Retention {
+        ms: 1,
+        bytes: 1,
+        is_compacted: false,
+        lacks_tiers: id == 3,
+    };
+    let retentions = (0..4).map(|id| (id, retention(id))).collect();
+    model.survey.layout.retentions.insert("t".into(), retentions);
+    model.set_running(0, false);
+    assert_eq!(model.run_minutes(100), 0);
+    model.assert_waits("Broker 3 lacks the tiered storage that t needs.");
+}
+
+#[test]
+fn partitions_are_spread_once_all_brokers_have_racks() {
+    let mut model = Model::new(6, 6, None);
+    for id in 0..6 {
+        assert_eq!(model.run_minutes(10), 0);
+        model.survey.layout.brokers[id].rack = Some(format!("rack{}", id / 2));
+    }
+    // Three neighbours are in only two racks, so each partition needs one move.
+    assert_eq!(model.run_minutes(600), 24);
+    for partition in &model.survey.layout.partitions {
+        assert_eq!(
+            BTreeSet::from_iter(partition.brokers().iter().map(|id| id / 2)).len(),
+            3
+        );
+    }
+    assert_eq!(model.stages, []);
+}
+
+#[test]
+fn forecast_is_that_of_the_plan() {
+    let mut model = with_dead(4, None, &[0]);
+    model.survey.layout.partitions[0] = partition("t", 0, GIB, &[0, 1, 2, 3]);
+    model.survey.layout.partitions[4] = partition("t", 4, GIB, &[0, 1, 2, 3]);
+    model.refresh();
+    let mut forecast = |survey: &Survey| {
+        let mut decision = model
+            .decider
+            .decide(survey, ROUND, &mut model.journal, Refusals::new());
+        decision.needs.remove(0).into_task(0)
+    };
+    let task = forecast(&model.survey);
+    assert!(matches!(task.stage, HealingStage::Due { .. }));
+    assert_eq!(task.unmovable.unwrap().partitions, 2);
+
+    model
+        .survey
+        .layout
+        .partitions
+        .retain(|it| it.brokers() == [0, 1, 2]);
+    (
+        model.survey.orders.in_maintenance,
+        model.survey.layout.in_maintenance,
+    ) = ([3].into(), [3].into());
+    let stage = forecast(&model.survey).stage;
+    let names_it = |reason: &str| reason.ends_with("Broker 3 could take it, but is in maintenance.");
+    assert!(
+        matches!(&stage, HealingStage::Waiting { reason } if names_it(reason)),
+        "{stage:?}"
+    );
 }

@@ -4,14 +4,15 @@
 //! watch      what the rounds have seen, and for how long
 //! needs      what is to be done, when, and why not
 //! filling    which brokers have too little
+//! planning   the plan of some tasks, and what it achieves for each
 //! decision   which moves start and which are cancelled in a round
 //! site       the executor's door to the cluster, with the journal in a cluster-wide config
 //! telling    the log lines and the audit trail
 //! ```
 //!
 //! The *healer* is that client. Each of its rounds is a survey, a pure decision and an apply. A *task* is
-//! one purpose for one broker. The healer keeps its timers in memory, so one that takes over waits again, but
-//! for the tasks whose moves it finds in the journal.
+//! one purpose for one broker, or the spread over racks. The healer keeps its timers in memory, so one that
+//! takes over waits again, but for the tasks whose moves it finds in the journal.
 //!
 //! Two brokers may both believe that they are elected, and requests may arrive late. So each change names the
 //! revision of the journal on which it rests, and the controller refuses it if that is no longer the last.
@@ -19,6 +20,7 @@
 mod decision;
 mod filling;
 mod needs;
+mod planning;
 mod site;
 mod telling;
 mod watch;
@@ -29,6 +31,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
+use super::differences::{self, Listeners};
 use super::executor::{Executor, Reports};
 use super::layout::Layout;
 use super::survey;
@@ -73,6 +76,8 @@ struct Term<'a> {
     teller: Teller<'a>,
     /// When the last survey ended, unless a round has failed since.
     last_survey: Option<Instant>,
+    /// When the brokers' listeners were last tried, and what came of it.
+    listeners: Option<(Instant, Listeners)>,
 }
 
 /// Heals the cluster whenever `link` says so. `own_address` is that of the broker's listener between brokers,
@@ -102,6 +107,7 @@ pub async fn run(
                 decider: Decider::default(),
                 teller: Teller::new(&link, &*audit),
                 last_survey: None,
+                listeners: None,
             };
             Box::pin(term.serve()).await;
         } else {
@@ -179,19 +185,41 @@ impl Term<'_> {
         }
     }
 
-    async fn survey(&self, cluster: &Cluster) -> ToolResult<Survey> {
+    async fn survey(&mut self, cluster: &Cluster) -> ToolResult<Survey> {
         cluster.prefer(self.own_address.clone());
         let registered = cluster.registrations_with_fenced().await?.nodes;
-        let (layout, reports) = survey::look_with_reports(cluster).await?;
+        let (mut layout, reports) = survey::look_with_reports(cluster).await?;
+        let (reports, own_id) = (reports?, self.orders().node_id);
+        differences::compare_listeners(
+            &mut layout,
+            self.try_listeners(cluster, &reports).await,
+            Some(own_id),
+        );
         Ok(Survey {
             layout,
             registered: registered
                 .into_iter()
                 .map(|it| (it.node.id, it.node.rack))
                 .collect(),
-            reports: reports?,
+            reports,
             orders: self.orders(),
         })
+    }
+
+    /// A listener that is silent takes its time, so the quick rounds beside moves do not try them again.
+    async fn try_listeners(&mut self, cluster: &Cluster, reports: &Reports) -> &Listeners {
+        let interval = Times::of(&self.orders()).interval;
+        let telling = || {
+            reports
+                .iter()
+                .filter(|(_, it)| !it.listeners.is_empty())
+                .map(|(id, _)| id)
+        };
+        let tried = match self.listeners.take() {
+            Some((at, last)) if at.elapsed() < interval && last.keys().eq(telling()) => (at, last),
+            _ => (Instant::now(), survey::try_listeners(cluster, reports).await),
+        };
+        &self.listeners.insert(tried).1
     }
 
     /// Returns true if moves are running or have just started.
@@ -233,13 +261,18 @@ impl Term<'_> {
         let moving = Vec::from_iter(executor.journal.started.keys().map(Into::into));
         let is_busy = !moving.is_empty() || !starting.is_empty();
         let now_ms = self.clock.now_ms();
+        let mut tasks = Vec::from_iter(decision.needs.into_iter().map(|need| need.into_task(now_ms)));
         let report = HealingReport {
             mode: survey.orders.mode,
             is_elected: true,
-            tasks: Vec::from_iter(decision.needs.into_iter().map(|need| need.into_task(now_ms))),
+            task_of_racks: tasks.pop_if(|it| it.purpose == HealingPurpose::SpreadOverRacks),
+            tasks,
+            lower_rate: executor
+                .lowest_rate_of_a_broker()
+                .filter(|(own, _)| !moving.is_empty() && *own < rate),
             bytes_per_second: (!moving.is_empty()).then_some(rate),
             moving,
-            failure: None,
+            ..HealingReport::default()
         };
         self.teller.tell(report, now_ms);
         Ok(is_busy)

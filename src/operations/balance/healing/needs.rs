@@ -6,14 +6,15 @@ use std::time::Duration;
 use super::watch::{self, Condition, Times, Watch};
 use super::{Survey, Task};
 use crate::MIN_DIFFERENCE_BYTES;
-use crate::layout::{Broker, Drain, Layout, PartitionLayout};
+use crate::layout::{Drain, Layout, PartitionLayout};
 use crate::planner::Wishes;
-use kavka_concepts::self_healing::{HealingPurpose, HealingStage, HealingTask};
+use kavka_concepts::self_healing::{HealingPurpose, HealingStage, HealingTask, NO_BROKER, Unmovable};
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Need {
     pub(super) task: Task,
     pub(super) standing: Standing,
+    pub(super) unmovable: Option<Unmovable>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -45,6 +46,7 @@ impl Need {
             purpose,
             broker,
             stage,
+            unmovable: self.unmovable,
         }
     }
 }
@@ -69,23 +71,16 @@ pub(super) fn find(survey: &Survey, watch: &Watch, to_fill: &BTreeSet<i32>) -> V
         found.push(Need {
             task: (purpose, id),
             standing,
+            unmovable: None,
         });
     };
     for id in watch::down_brokers(survey) {
         let time_left = watch.time_left(&Condition::Dead(id), times.delay);
-        add(
-            HealingPurpose::RebuildBroker,
-            id,
-            check_other_brokers(layout, id).map(|()| time_left),
-        );
+        add(HealingPurpose::RebuildBroker, id, Ok(time_left));
     }
     for id in watch::with_failed_disks(layout) {
         let time_left = watch.time_left(&Condition::DiskFailed(id), times.settling);
-        add(
-            HealingPurpose::RebuildDisk,
-            id,
-            check_other_brokers(layout, id).map(|()| time_left),
-        );
+        add(HealingPurpose::RebuildDisk, id, Ok(time_left));
     }
     for broker in layout
         .brokers
@@ -104,32 +99,36 @@ pub(super) fn find(survey: &Survey, watch: &Watch, to_fill: &BTreeSet<i32>) -> V
         let time_left = time_until_steady(survey, watch).map(|time| time.max(watch.rest_left(id, times)));
         add(HealingPurpose::Fill, id, time_left);
     }
+    if could_be_in_more_racks(layout) {
+        add(
+            HealingPurpose::SpreadOverRacks,
+            NO_BROKER,
+            time_until_steady(survey, watch),
+        );
+    }
     found
 }
 
-/// Fails if none of the broker's offline replicas has another broker to go to, so that nobody counts on a
-/// rebuild that will not come.
-fn check_other_brokers(layout: &Layout, id: i32) -> Result<(), String> {
-    let open = Vec::from_iter(layout.brokers.iter().filter(|it| it.is_open()));
-    let can_go = |partition: &PartitionLayout| {
-        let lacks = |broker: &&Broker| partition.replicas.iter().all(|it| it.broker != broker.id);
-        let is_offline_here = partition
+/// While a broker with replicas has no rack, as amid the roll that gives them racks, the spread is unknown.
+fn could_be_in_more_racks(layout: &Layout) -> bool {
+    let open = layout.brokers.iter().filter(|it| it.is_open());
+    let open_racks = BTreeSet::from_iter(open.filter_map(|it| it.rack.as_ref()));
+    let could_spread = |partition: &PartitionLayout| {
+        let racks = partition
             .replicas
             .iter()
-            .any(|it| it.broker == id && it.is_offline);
-        (is_offline_here && open.iter().any(lacks)) || partition.removing.iter().any(|it| it.broker == id)
+            .map(|it| layout.broker(it.broker)?.rack.as_ref());
+        let racks = racks.collect::<Option<BTreeSet<_>>>();
+        racks.is_some_and(|racks| racks.len() < partition.replicas.len() && !open_racks.is_subset(&racks))
     };
-    match layout.partitions.iter().any(can_go) {
-        true => Ok(()),
-        false => Err(
-            "There is nowhere to move them: each broker that takes replicas has these partitions \
-                      already. Bring it back, or add a broker."
-                .to_owned(),
-        ),
-    }
+    let is_known = layout
+        .brokers
+        .iter()
+        .all(|it| it.rack.is_some() || it.replica_count() == 0);
+    open_racks.len() > 1 && is_known && layout.partitions.iter().any(could_spread)
 }
 
-/// A fill is never urgent, and one that is planned during a rolling restart would come out uneven. It does
+/// For what is not urgent, since a plan that is made during a rolling restart would come out uneven. It does
 /// not wait for a broker that is in maintenance or past its delay, because that could take for ever.
 fn time_until_steady(survey: &Survey, watch: &Watch) -> Result<Duration, String> {
     let (times, mut longest) = (Times::of(&survey.orders), Duration::ZERO);

@@ -15,6 +15,7 @@ pub(super) struct Teller<'a> {
     link: &'a HealingLink,
     audit: &'a dyn Fn(Change),
     tasks: Vec<HealingTask>,
+    last_ended: Option<(String, i64)>,
     failures_in_a_row: usize,
 }
 
@@ -24,31 +25,34 @@ impl<'a> Teller<'a> {
             link,
             audit,
             tasks: Vec::new(),
+            last_ended: None,
             failures_in_a_row: 0,
         }
     }
 
-    pub(super) fn tell(&mut self, report: HealingReport, now_ms: i64) {
+    pub(super) fn tell(&mut self, mut report: HealingReport, now_ms: i64) {
         let is_same = |one: &HealingTask, other: &HealingTask| {
             (one.purpose, one.broker) == (other.purpose, other.broker)
         };
         for old in &self.tasks {
-            let new = report.tasks.iter().find(|it| is_same(it, old));
+            let new = report.all_tasks().find(|it| is_same(it, old));
             match (&old.stage, new) {
                 (HealingStage::Running { .. }, None) if report.mode == HealingMode::On => {
-                    self.record(old, "has ended".to_owned())
+                    self.last_ended = Some((old.aim(), now_ms));
+                    self.record(old, "has ended".to_owned());
                 }
                 (_, None) => self.record(old, "is dropped".to_owned()),
                 _ => {}
             }
         }
-        for new in &report.tasks {
+        for new in report.all_tasks() {
             let old = self.tasks.iter().find(|it| is_same(it, new));
             if old.is_none_or(|old| discriminant(&old.stage) != discriminant(&new.stage)) {
                 self.record(new, news(&new.stage, now_ms));
             }
         }
-        self.tasks.clone_from(&report.tasks);
+        self.tasks = report.all_tasks().cloned().collect();
+        report.last_ended.clone_from(&self.last_ended);
         self.failures_in_a_row = 0;
         *self.link.report.lock() = Some(report);
     }
@@ -74,8 +78,10 @@ impl<'a> Teller<'a> {
             },
             deed: Deed {
                 action: "self-healing".to_owned(),
-                kind: ResourceKind::Node,
-                name: task.broker.to_string(),
+                kind: task
+                    .broker()
+                    .map_or(ResourceKind::Cluster, |_| ResourceKind::Node),
+                name: task.broker().map(|id| id.to_string()).unwrap_or_default(),
                 values: vec![("task".to_owned(), format!("{}: {news}", task.aim()))],
                 ..Deed::default()
             },

@@ -57,6 +57,17 @@ impl Counts {
     }
 }
 
+/// The controller elects replicas in their order, so a broker on which the topic differs comes last.
+pub(super) fn put_differing_last(state: &mut State<'_>) {
+    for partition in 0..state.slots.len() {
+        if !state.ignores_differences() && state.slots[partition].iter().any(Slot::has_left) {
+            let mut slots = std::mem::take(&mut state.slots[partition]);
+            slots.sort_by_key(|slot| state.differs(partition, slot.at.broker));
+            state.slots[partition] = slots;
+        }
+    }
+}
+
 pub(super) fn even_out(state: &mut State<'_>) {
     let mut counts = Counts::of(state);
     let mut handovers = first_handovers(state, 0..state.slots.len());
@@ -149,9 +160,10 @@ fn hand_over(state: &mut State<'_>, handovers: &mut Handovers, counts: &mut Coun
 /// Offers each of these partitions that has a replica without a hold.
 fn first_handovers(state: &State<'_>, partitions: Range<usize>) -> Handovers {
     let may_change = |&partition: &usize| {
-        // The relief of a disk reorders only what it moves.
-        let is_in_scope =
-            |slot: &&Slot| !matches!(state.bounds.scope, Scope::FullDisks(_)) || slot.has_left();
+        // The relief of a disk and the spread over racks reorder only what they move.
+        let is_in_scope = |slot: &&Slot| {
+            !matches!(state.bounds.scope, Scope::FullDisks(_) | Scope::Racks) || slot.has_left()
+        };
         let mut slots = state.slots[partition].iter().filter(is_in_scope);
         slots.any(|slot| state.hold(partition, slot).is_none())
     };
@@ -172,7 +184,11 @@ fn first_handovers(state: &State<'_>, partitions: Range<usize>) -> Handovers {
 /// Notes that the partition's present leader could hand it to each of its followers on an open broker.
 fn offer(state: &State<'_>, handovers: &mut Handovers, partition: usize) {
     if let [leader, followers @ ..] = &state.slots[partition][..] {
-        for follower in followers.iter().filter(|it| state.brokers[it.at.broker].is_open) {
+        let may_lead = |it: &&Slot| {
+            let is_alike = state.ignores_differences() || !state.differs(partition, it.at.broker);
+            state.brokers[it.at.broker].is_open && is_alike
+        };
+        for follower in followers.iter().filter(may_lead) {
             handovers[leader.at.broker]
                 .entry(follower.at.broker)
                 .or_default()

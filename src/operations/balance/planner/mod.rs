@@ -63,6 +63,8 @@ pub(crate) enum Scope {
     FullDisks(BTreeSet<i32>),
     /// Each step of the plan has one of these brokers at one end.
     Around(BTreeSet<i32>),
+    /// Partitions are only spread over more racks.
+    Racks,
 }
 
 /// In the order of their rank.
@@ -71,6 +73,8 @@ pub enum Goal {
     Drain,
     Racks,
     DiskSpace,
+    /// No topic gets onto a broker on which it would behave differently. A person's balance only names those.
+    SameSettings,
     TopicReplicas,
     BrokerReplicas,
     Bytes,
@@ -117,6 +121,8 @@ pub struct Place {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unmet {
     pub(crate) goal: Goal,
+    /// The partition that misses a drain or more racks.
+    pub(crate) partition: Option<TopicPartition>,
     pub explanation: String,
 }
 
@@ -134,6 +140,7 @@ impl Goal {
             Self::Drain => "drain",
             Self::Racks => "racks",
             Self::DiskSpace => "disk_space",
+            Self::SameSettings => "same_settings",
             Self::TopicReplicas => "topic_replicas",
             Self::BrokerReplicas => "broker_replicas",
             Self::Bytes => "bytes",
@@ -175,6 +182,7 @@ fn search<'a>(mut state: State<'a>, has_time: &'a dyn Fn() -> bool) -> Option<Pl
         }
         strictness = Strictness::Tight;
     }
+    leaders::put_differing_last(&mut state);
     leaders::even_out(&mut state);
     has_time().then(|| Plan {
         changes: state.changes(),
@@ -193,8 +201,10 @@ fn pairs<T>(before: Vec<T>, after: Vec<T>) -> Vec<[T; 2]> {
 
 /// One round over all goals except `Leaders`, which moves no replica. Returns true if a replica has moved.
 fn improve(state: &mut State<'_>, strictness: Strictness) -> bool {
-    if matches!(state.bounds.scope, Scope::FullDisks(_)) {
-        return placing::relieve_full_disks(state);
+    match state.bounds.scope {
+        Scope::FullDisks(_) => return placing::relieve_full_disks(state),
+        Scope::Racks => return placing::spread_over_racks(state),
+        Scope::Everything | Scope::Rebuild | Scope::Around(_) => {}
     }
     let mut has_moved = placing::drain(state);
     has_moved |= placing::spread_over_racks(state);

@@ -25,6 +25,7 @@ struct DrainRank {
     exceeds_fill_mark: bool,
     changes_broker: bool,
     rack_gain: Reverse<i32>,
+    differs: bool,
     crowding: Crowding,
 }
 
@@ -97,6 +98,7 @@ fn drain_target(state: &State<'_>, partition: usize, from: usize, to: usize) -> 
         exceeds_fill_mark: spot_below_fill.is_none(),
         changes_broker,
         rack_gain: Reverse(rack_gain),
+        differs: state.differs(partition, to),
         crowding: crowding(state, partition, to),
     };
     Some((rank, spot))
@@ -161,7 +163,12 @@ fn best_spot(state: &State<'_>, partition: usize, from: usize, rack_gain_min: i3
         .filter(|to| state.rack_gain(partition, from, **to) >= rack_gain_min);
     // `way` gives the disk on which the replica would land, unless something forbids the move.
     let spots = brokers.filter_map(|to| state.way(partition, from, *to).ok());
-    spots.min_by_key(|spot| crowding(state, partition, spot.broker))
+    spots.min_by_key(|spot| {
+        (
+            state.differs(partition, spot.broker),
+            crowding(state, partition, spot.broker),
+        )
+    })
 }
 
 pub(super) fn relieve_full_disks(state: &mut State<'_>) -> bool {

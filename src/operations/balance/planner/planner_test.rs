@@ -3,6 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fastrand::Rng;
 
 use super::*;
+use crate::differences::{Settings, compare_settings};
 use crate::layout::{BRIM_PERCENT, Broker, FILL_PERCENT, FULL_PERCENT, PartitionLayout, Replica};
 use crate::test_support::{GIB, applied, broker, disk_at, partition, roomy_brokers};
 
@@ -601,4 +602,36 @@ fn a_planner_that_runs_out_of_time_returns_no_plan() {
     let layout = Layout::new(roomy_brokers(3), Vec::new());
     assert!(super::plan_while(&layout, &balancing(), &|| false).is_none());
     assert!(super::plan_while(&layout, &balancing(), &|| true).is_some());
+}
+
+#[test]
+fn broker_in_maintenance_gets_no_replica_but_may_empty_a_disk() {
+    let brokers = Vec::from_iter((0..4).map(|id| broker(id, None, &[100 * GIB; 2])));
+    let partitions = (0..8).map(|index| partition("t", index, GIB, &[0, 1]));
+    let mut layout = Layout::new(brokers, partitions.collect());
+    layout.in_maintenance = [3].into();
+    for wishes in [balancing(), draining(0, &[])] {
+        let changes = plan(&layout, &wishes).changes;
+        assert!(!changes.is_empty() && changes.iter().all(|it| !it.after.contains(&3)));
+    }
+    layout.in_maintenance = [0].into();
+    let changes = plan(&layout, &draining(0, &["/disk0"])).changes;
+    assert!(changes.len() == 8 && changes.iter().all(|it| it.after.contains(&0)));
+}
+
+#[test]
+fn plans_of_a_person_name_a_broker_that_differs() {
+    let partitions = (0..6).map(|index| partition("t", index, GIB, &[0, 1]));
+    let mut layout = Layout::new(roomy_brokers(3), partitions.collect());
+    let limit = |value: &str| Settings::from([("message.max.bytes", value.to_owned())]);
+    let kinds = [(limit("5"), vec![0, 1]), (limit("1"), vec![2])];
+    compare_settings(&mut layout, &[("t".to_owned(), kinds.into())].into());
+    for wishes in [balancing(), draining(0, &[])] {
+        let first = plan(&layout, &wishes);
+        let named = Vec::from_iter(first.unmet.iter().map(|it| (it.goal, it.explanation.as_str())));
+        let sentence = "On broker 2, t would have message.max.bytes=1 instead of 5.";
+        assert_eq!(named, [(Goal::SameSettings, sentence)]);
+        let leads = first.changes.iter().any(|it| it.after[0] == 2);
+        assert_eq!(leads, !wishes.drain.is_active());
+    }
 }

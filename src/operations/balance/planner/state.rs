@@ -45,7 +45,9 @@ pub(super) enum Obstacle {
     /// The target has a replica of the partition already.
     Present,
     Racks,
-    ShorterRetention,
+    KeepsLess,
+    /// The topic would behave differently on the target.
+    Differs,
     NoRoom,
 }
 
@@ -100,8 +102,12 @@ impl Slot {
 impl<'a> State<'a> {
     pub(super) fn new(layout: &'a Layout, wishes: &'a Wishes, bounds: &'a Bounds) -> Self {
         let brokers = broker_sums(layout, wishes);
-        let takes_part =
-            |it: &usize| brokers[*it].is_open && !bounds.idle_brokers.contains(&layout.brokers[*it].id);
+        let takes_part = |it: &usize| {
+            let id = &layout.brokers[*it].id;
+            // A broker in maintenance may still empty one of its disks onto its others.
+            let is_spared = layout.in_maintenance.contains(id) && !wishes.drain.brokers.contains(id);
+            brokers[*it].is_open && !is_spared && !bounds.idle_brokers.contains(id)
+        };
         let mut state = Self {
             layout,
             wishes,
@@ -220,6 +226,29 @@ impl<'a> State<'a> {
         self.layout.would_keep_less(id, found) && !self.was_on(partition, broker)
     }
 
+    /// True if the partition would behave differently on the broker.
+    pub(super) fn differs(&self, partition: usize, broker: usize) -> bool {
+        let topic = &self.layout.partitions[partition].name.topic;
+        self.layout
+            .differences
+            .of(self.layout.brokers[broker].id, topic)
+            .is_some()
+    }
+
+    /// True for a person's balance, which may be meant to fill just those brokers that differ.
+    pub(super) fn ignores_differences(&self) -> bool {
+        self.bounds.scope == Scope::Everything && !self.wishes.drain.is_active()
+    }
+
+    /// A full disk cannot wait, so it may give a replica to a broker that differs, if another one can lead.
+    fn minds_difference(&self, partition: usize, from: usize, to: usize) -> bool {
+        let can_lead = |it: &Slot| it.at.broker != from && !self.differs(partition, it.at.broker);
+        let is_relief = matches!(self.bounds.scope, Scope::FullDisks(_));
+        let is_borne =
+            || self.was_on(partition, to) || (is_relief && self.slots[partition].iter().any(can_lead));
+        !self.ignores_differences() && self.differs(partition, to) && !is_borne()
+    }
+
     pub(super) fn slot(&self, partition: usize, broker: usize) -> Option<&Slot> {
         self.slots[partition].iter().find(|slot| slot.at.broker == broker)
     }
@@ -331,7 +360,9 @@ impl<'a> State<'a> {
         } else if self.slot(partition, to).is_some() {
             Err(Obstacle::Present)
         } else if self.would_keep_less(partition, to) {
-            Err(Obstacle::ShorterRetention)
+            Err(Obstacle::KeepsLess)
+        } else if self.minds_difference(partition, from, to) {
+            Err(Obstacle::Differs)
         } else {
             self.spot_on(partition, to, FILL_PERCENT).ok_or(Obstacle::NoRoom)
         }

@@ -18,9 +18,8 @@ const OTHER_FILES: &str = "unless replicas have left it within file.delete.delay
 
 pub(super) fn explain(state: &State<'_>) -> Vec<Unmet> {
     let mut found = vec![
-        (Goal::Drain, drain(state)),
-        (Goal::Racks, racks(state)),
         (Goal::DiskSpace, full_disks(state)),
+        (Goal::SameSettings, differences(state)),
     ];
     // A drain does not set out to balance the cluster.
     if !state.wishes.drain.is_active() {
@@ -38,11 +37,51 @@ pub(super) fn explain(state: &State<'_>) -> Vec<Unmet> {
         ]);
     }
     let each = |(goal, texts): (Goal, Vec<String>)| {
-        texts
-            .into_iter()
-            .map(move |explanation| Unmet { goal, explanation })
+        texts.into_iter().map(move |explanation| Unmet {
+            goal,
+            partition: None,
+            explanation,
+        })
     };
-    found.into_iter().flat_map(each).collect()
+    let others = found.into_iter().flat_map(each);
+    drain(state).chain(racks(state)).chain(others).collect()
+}
+
+fn of_partition(state: &State<'_>, goal: Goal, partition: usize, explanation: String) -> Unmet {
+    let partition = Some(state.layout.partitions[partition].name.clone());
+    Unmet {
+        goal,
+        partition,
+        explanation,
+    }
+}
+
+/// Names the brokers that get a replica or a leadership, although its topic would behave differently there.
+fn differences(state: &State<'_>) -> Vec<String> {
+    let mut sentences = BTreeSet::new();
+    for (partition, slots) in state.layout.partitions.iter().zip(&state.slots) {
+        for (position, slot) in slots.iter().enumerate() {
+            let id = state.layout.brokers[slot.at.broker].id;
+            if slot.has_left() || (position == 0 && partition.replicas[0].broker != id) {
+                sentences.extend(state.layout.differences.of(id, &partition.name.topic));
+            }
+        }
+    }
+    sentences.into_iter().map(str::to_owned).collect()
+}
+
+fn objection(state: &State<'_>, partition: usize, broker: usize) -> Option<String> {
+    let layout = state.layout;
+    layout.objection(layout.brokers[broker].id, &layout.partitions[partition])
+}
+
+/// Names a broker that lacks the partition, and would take it but for its maintenance.
+fn maintenance(state: &State<'_>, partition: usize) -> Option<String> {
+    let spared =
+        (0..state.brokers.len()).filter(|it| state.brokers[*it].is_open && !state.was_on(partition, *it));
+    let mut ids = spared.map(|it| state.layout.brokers[it].id);
+    let id = ids.find(|id| state.layout.in_maintenance.contains(id))?;
+    Some(format!(" Broker {id} could take it, but is in maintenance."))
 }
 
 fn undrained<'a>(state: &'a State<'_>) -> impl Iterator<Item = usize> + 'a {
@@ -71,8 +110,8 @@ pub(super) fn too_few_brokers(state: &State<'_>) -> Option<String> {
     })
 }
 
-fn drain(state: &State<'_>) -> Vec<String> {
-    let explain = |index: usize| {
+fn drain<'a>(state: &'a State<'_>) -> impl Iterator<Item = Unmet> + 'a {
+    let explain = move |index: usize| {
         let partition = &state.layout.partitions[index];
         let (name, brokers) = (&partition.name, listed(partition.brokers()));
         match state.holds[index] {
@@ -100,47 +139,57 @@ fn drain(state: &State<'_>) -> Vec<String> {
                     let is_closed = !state.brokers[broker].is_open;
                     is_closed && (it.is_drained || state.layout.brokers[broker].is_live)
                 };
-                let retentions = state.layout.retentions.get(&name.topic);
-                if free().next().is_none() {
-                    format!("{name} is on each broker that takes replicas.")
+                let refusal = free().next().and_then(|to| objection(state, index, *to));
+                let cause = if free().next().is_none() {
+                    format!(
+                        "There is nowhere to move {name}: each broker that takes replicas has it already."
+                    )
                 } else if free().count() < state.slots[index].iter().filter(has_to_go).count() {
                     format!(
                         "Too few brokers can take the replicas of {name} that must leave together. The \
                          controller accepts no move that keeps one on a cordoned broker."
                     )
-                } else if retentions.is_some_and(|known| known.is_empty()) {
-                    format!("The retention of {name} is unknown. A move needs DescribeConfigs on its topic.")
-                } else if free().all(|to| state.would_keep_less(index, *to)) {
-                    format!(
-                        "The other brokers would keep the records of {name} for less time. Give the topic a \
-                         retention and a cleanup.policy of its own, or the brokers the same ones."
-                    )
+                } else if let Some(refusal) =
+                    refusal.filter(|_| free().all(|to| state.would_keep_less(index, *to)))
+                {
+                    format!("No other broker can store {name}. {refusal}")
                 } else {
                     let (size, percent) = (bytes(partition.bytes), state.drain_percent());
                     format!(
                         "{name} ({size}) fits on no other broker without filling a disk beyond {percent} %."
                     )
-                }
+                };
+                cause + &maintenance(state, index).unwrap_or_default()
             }
         }
     };
-    undrained(state).map(explain).collect()
+    undrained(state).map(move |index| of_partition(state, Goal::Drain, index, explain(index)))
 }
 
-fn racks(state: &State<'_>) -> Vec<String> {
+fn racks<'a>(state: &'a State<'_>) -> impl Iterator<Item = Unmet> + 'a {
     let racks = placing::open_racks(state);
-    let explain = |partition: usize| {
+    let explain = move |partition: usize| {
         // This broker shares its rack with another replica, although an open rack has none.
         let broker = placing::doubled_in_rack(state, partition, &racks)?;
-        let slot = state.slot(partition, broker)?;
-        // Without a hold, only a lack of room can have kept the replica there.
-        let obstacle = state.hold(partition, slot).unwrap_or(Obstacle::NoRoom);
+        let to = *state
+            .open
+            .iter()
+            .find(|to| state.rack_gain(partition, broker, **to) > 0)?;
         let name = &state.layout.partitions[partition].name;
-        // A drain does not set out to spread the replicas that it leaves alone.
-        (obstacle != Obstacle::NotDrained)
-            .then(|| format!("{name} could be in more racks, but {}.", cause(obstacle)))
+        let explanation = match state.way(partition, broker, to).err().unwrap_or(Obstacle::NoRoom) {
+            // A drain does not set out to spread the replicas that it leaves alone.
+            Obstacle::NotDrained => return None,
+            Obstacle::KeepsLess | Obstacle::Differs => {
+                format!(
+                    "{name} could be in more racks. {}",
+                    objection(state, partition, to)?
+                )
+            }
+            obstacle => format!("{name} could be in more racks, but {}.", cause(obstacle)),
+        };
+        Some(of_partition(state, Goal::Racks, partition, explanation))
     };
-    (0..state.slots.len()).filter_map(explain).collect()
+    (0..state.slots.len()).filter_map(explain)
 }
 
 fn full_disks(state: &State<'_>) -> Vec<String> {
@@ -254,7 +303,8 @@ fn cause(obstacle: Obstacle) -> String {
         Obstacle::Cordoned => "a partition with a replica on a cordoned broker is left alone",
         Obstacle::NotDrained => "a drain moves only what it drains",
         Obstacle::OutOfBounds => "self-healing leaves it alone",
-        Obstacle::ShorterRetention => "the other broker may keep the records for less time",
+        Obstacle::KeepsLess => "the other broker may keep the records for less time, or lacks tiered storage",
+        Obstacle::Differs => "the topic would behave differently on the other broker",
         Obstacle::Present => "the other broker has the partition already",
         Obstacle::Racks => "a move would leave a partition in fewer racks",
         Obstacle::NoRoom => return format!("a move would fill a disk beyond {FILL_PERCENT} %"),

@@ -17,7 +17,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let Some(healing) = case.overview.healing() else {
         return Vec::from_iter(case.overview.has_ignored_healing.then(|| ignored(case)));
     };
-    let tasks = healing.report.tasks.iter();
+    let tasks = healing.report.all_tasks();
     let mut findings = Vec::from_iter(tasks.map(|task| of_task(case, healing, task)));
     findings.extend(failure(case, healing).or_else(|| not_elected(case, healing)));
     findings.extend(differing_modes(case));
@@ -33,7 +33,10 @@ fn set_mode(case: &Case<'_>, mode: &str) -> String {
 
 /// One sentence that says what self-healing does about the task, and when.
 fn course(healing: Healing<'_>, task: &HealingTask) -> String {
-    let aim = task.aim();
+    let aim = match (&task.unmovable, &task.stage) {
+        (None, _) | (_, HealingStage::Waiting { .. }) => task.aim(),
+        (Some(_), _) => format!("{} only in part", task.aim()),
+    };
     let is_on = healing.report.mode == HealingMode::On;
     let will = if is_on { "will" } else { "would" };
     match task.stage {
@@ -50,8 +53,8 @@ fn course(healing: Healing<'_>, task: &HealingTask) -> String {
 
 fn of_task(case: &Case<'_>, healing: Healing<'_>, task: &HealingTask) -> Finding {
     let amount = |partitions, size| format!("{} in {}", bytes(size), counted(partitions, "partition"));
-    let mut level = Level::Note;
-    let effect = match &task.stage {
+    let mut level = task.unmovable.as_ref().map_or(Level::Note, |_| Level::Advice);
+    let mut effect = match &task.stage {
         HealingStage::Due { .. } => "It moves nothing if the need ends before then.".to_owned(),
         HealingStage::Waiting { reason } => {
             // An empty broker puts no record at risk.
@@ -67,10 +70,15 @@ fn of_task(case: &Case<'_>, healing: Healing<'_>, task: &HealingTask) -> Finding
             let rate = healing.report.bytes_per_second;
             let throttle =
                 rate.map(|rate| format!(" Its throttle is now {}/s for each broker.", bytes(rate)));
+            let lower = healing
+                .report
+                .lower_rate
+                .map(|(rate, id)| format!(" Broker {id} has a lower rate of its own, {}/s.", bytes(rate)));
             format!(
-                "It has {} left.{}",
+                "It has {} left.{}{}",
                 amount(*partitions, *size),
-                throttle.unwrap_or_default()
+                throttle.unwrap_or_default(),
+                lower.unwrap_or_default()
             )
         }
         HealingStage::Proposed {
@@ -80,6 +88,12 @@ fn of_task(case: &Case<'_>, healing: Healing<'_>, task: &HealingTask) -> Finding
             format!("That would move {}.", amount(*partitions, *size))
         }
     };
+    // The reason for waiting names them already.
+    if let Some(unmovable) = &task.unmovable
+        && !matches!(task.stage, HealingStage::Waiting { .. })
+    {
+        effect += &format!(" {unmovable}");
+    }
     let finding = Finding::new(Kind::SelfHealing, level, course(healing, task), effect);
     match (healing.report.mode, &task.stage) {
         (HealingMode::DryRun, _) => finding
@@ -181,13 +195,16 @@ impl Case<'_> {
         };
         let is_wanted = |task: &&HealingTask| (task.purpose, task.broker) == (purpose, broker);
         if let Some(task) = healing.tasks_in_hand().find(is_wanted) {
-            return finding.step(format!("Or do nothing. {}", course(healing, task)));
+            return match &task.unmovable {
+                None => finding.step(format!("Or do nothing. {}", course(healing, task))),
+                Some(unmovable) => by_hand(finding).step(format!("{} {unmovable}", course(healing, task))),
+            };
         }
         // The healer hears of a fenced broker at once, but looks at the disks only once in a round.
         let may_be_unnoticed = healing.is_at_work()
             && purpose != HealingPurpose::RebuildBroker
             && !self.overview.in_maintenance.contains(&broker)
-            && !healing.report.tasks.iter().any(|task| is_wanted(&task));
+            && !healing.report.all_tasks().any(|task| is_wanted(&task));
         match healing.report.mode {
             HealingMode::Off => by_hand(finding).step(format!(
                 "With {SELF_HEALING}=on, the cluster moves such replicas by itself."

@@ -2,7 +2,7 @@
 //!
 //! The margins are far wider than those of `kavka balance`, so that running it makes a finding go away.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
@@ -10,6 +10,8 @@ use super::wording::{name, partitions_are};
 use crate::overview::{Broker, BrokerState, Overview, Part, stored_bytes};
 use kavka_cluster_client::Partition;
 use kavka_cluster_client::admin::log_dirs::LogDir;
+use kavka_concepts::TopicPartition;
+use kavka_concepts::self_healing::{HealingPurpose, NO_BROKER};
 use kavka_shell::units::bytes;
 
 /// A difference of this many partitions is not worth a word, however small the cluster.
@@ -23,8 +25,9 @@ const BYTES_MIN: u64 = 64 << 20;
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let overview = case.overview;
+    let mut findings = Vec::from_iter(too_few_racks(case));
     if !is_settled(overview) {
-        return Vec::new();
+        return findings;
     }
     let partitions = Vec::from_iter(
         overview
@@ -45,7 +48,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let of_brokers = uneven(case, Kind::LopsidedReplicas, "replicas", &replicas_of)
         .or_else(|| uneven(case, Kind::LopsidedLeaders, "preferred leaders", &preferred_of))
         .or_else(|| displaced_leaders(case, &partitions));
-    let mut findings = Vec::from_iter(of_brokers);
+    findings.extend(of_brokers);
     for (id, broker) in &overview.brokers {
         findings.extend(uneven_disks(case, *id, broker));
     }
@@ -65,6 +68,36 @@ fn is_settled(overview: &Overview) -> bool {
         && overview.has_read(Part::Partitions)
         && overview.brokers.values().all(is_up)
         && are_partitions_well
+}
+
+/// Names the partitions that have several replicas in one rack, and none in another that takes replicas.
+fn too_few_racks(case: &Case<'_>) -> Option<Finding> {
+    let overview = case.overview;
+    let open = overview.brokers.values().filter(|it| it.takes_replicas());
+    let open_racks = BTreeSet::from_iter(open.filter_map(Broker::rack));
+    let mut crowded = overview.metadata.known_topics().flat_map(|(topic, described)| {
+        let partitions = described.partitions.iter();
+        let partitions = partitions.map(move |it| (TopicPartition::new(topic, it.index), &it.replicas));
+        partitions.filter(|(partition, replicas)| {
+            let racks = replicas.iter().map(|id| overview.brokers.get(id)?.rack());
+            let racks = racks.collect::<Option<BTreeSet<_>>>();
+            racks.is_some_and(|racks| racks.len() < replicas.len() && !open_racks.is_subset(&racks))
+                && !overview
+                    .moves
+                    .as_ref()
+                    .is_some_and(|it| it.contains_key(partition))
+        })
+    });
+    let (first, _) = crowded.next()?;
+    let title = format!(
+        "{} in fewer racks than there could be, such as {first}.",
+        partitions_are(1 + crowded.count())
+    );
+    let effect = "The loss of one rack can take several of their replicas, and stop producers with acks=all.";
+    let finding = Finding::new(Kind::TooFewRacks, Level::Advice, title, effect);
+    let finding = finding.step("Spread them. Without --execute this only prints the plan:");
+    let finding = finding.command(case.command("balance", "--execute"));
+    Some(case.healed_or(finding, (HealingPurpose::SpreadOverRacks, NO_BROKER), |it| it))
 }
 
 fn with_balance(case: &Case<'_>, finding: Finding) -> Finding {

@@ -47,6 +47,8 @@ pub struct Machine {
     pub was_full_ms: Option<i64>,
     /// True if the node has a reason to end with an error, such as a full disk.
     pub may_fail: bool,
+    /// It still has the disk with which it was retired.
+    pub is_retired: bool,
     /// The errors with which its nodes have ended.
     pub failures: Vec<String>,
     /// The log directories that fail, each with true if it can still be read. They fail only while the node
@@ -103,6 +105,7 @@ impl Machine {
             ended_ms: 0,
             was_full_ms: None,
             may_fail: false,
+            is_retired: false,
             failures: Vec::new(),
             broken_dirs: BTreeMap::new(),
             slowness: Default::default(),

@@ -27,6 +27,8 @@ pub const BROKER_PORT: u16 = 1;
 /// As the value of an override, this gives the setting its default.
 pub const DEFAULT: &str = "(default)";
 const CONTROLLER_PORT: u16 = 2;
+const CLIENT_PORT: u16 = 3;
+const CLOSED_PORT: u16 = 4;
 const CLUSTER_ID: &str = "c2ltdWxhdGVkLWNsdXN0ZQ";
 /// The `metadata.version` of Apache Kafka 3.9, which has neither ELR nor the new transaction protocol. It is
 /// the first with a dynamic quorum.
@@ -121,6 +123,10 @@ pub struct Healing {
     pub delay_ms: i64,
     /// With 0, no broker names a rack.
     pub racks: i32,
+    /// The brokers have a second listener, which only the healer tries.
+    pub has_client_listener: bool,
+    /// This broker advertises a wrong port for that listener, or else takes smaller records than the others.
+    pub unfit: Option<i32>,
 }
 
 impl Healing {
@@ -337,6 +343,23 @@ impl Setup {
         }
         for (key, value) in own {
             set(key, &value);
+        }
+        match self.healing.filter(|_| self.brokers.contains(&id)) {
+            Some(healing) if healing.has_client_listener => {
+                let with_port =
+                    |port| format!("{},CLIENT://{}:{port}", listeners.join(","), SimHost::ip_of(host));
+                let port = if healing.unfit == Some(id) {
+                    CLOSED_PORT
+                } else {
+                    CLIENT_PORT
+                };
+                set("listeners", &with_port(CLIENT_PORT));
+                set("advertised.listeners", &with_port(port));
+                let protocols = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,CLIENT:PLAINTEXT";
+                set("listener.security.protocol.map", protocols);
+            }
+            Some(healing) if healing.unfit == Some(id) => set("message.max.bytes", "1000000"),
+            _ => {}
         }
         for (key, value) in self.timings.get(&id).into_iter().flatten() {
             set(key, &value.to_string());

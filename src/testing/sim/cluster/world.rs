@@ -315,6 +315,7 @@ impl World {
             self.lost_voter = Some(id);
         }
         let loses_metadata = !is_voter || self.lost_voter == Some(id);
+        self.machine(id).is_retired = false;
         self.destroy(id, "gets a new disk", Destruction::OfAny, |disk| {
             for dir in setup.log_dirs() {
                 disk.remove_dir_all(Path::new(dir)).unwrap();

@@ -86,7 +86,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let count = |count: usize| html! { (text::number(count)) };
     // A `Drain` names the brokers that are to be emptied. A balance empties none.
     let elections = layout.due_elections(&Drain::default()).len();
-    let is_up = |broker| report::state(broker, &Drain::default()) == "up";
+    let is_up = |broker| report::state(&layout, broker, &Drain::default()) == "up";
     let is_well = plan.unmet.is_empty() && layout.brokers.iter().all(is_up);
     let is_healing = Healing::of(&reports(visit).await).is_some_and(|it| it.has_task_in_hand());
     let body = html! {
@@ -223,7 +223,7 @@ fn loads(visit: &Visit, layout: &Layout, plan: &Plan) -> Html {
     });
     let rows = html! {
         @for (broker, loads) in all {
-            @let state = report::state(broker, &Drain::default());
+            @let state = report::state(layout, broker, &Drain::default());
             tr {
                 td.nowrap {
                     a href=(Link::broker(broker.id)) { "Broker " (broker.id) }

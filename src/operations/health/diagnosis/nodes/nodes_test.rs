@@ -263,14 +263,15 @@ fn nobody_is_told_to_do_what_self_healing_has_in_hand() {
             purpose,
             broker,
             stage: stage.clone(),
+            unmovable: None,
         });
         report(&mut overview, 1).self_healing = Some(HealingReport {
             mode,
             is_elected: true,
             tasks: tasks.into(),
-            moving: Vec::new(),
             bytes_per_second: (mode == HealingMode::On).then_some(1),
             failure: failure.map(str::to_owned),
+            ..HealingReport::default()
         });
         ["drain --broker 2", "retire --node 3", "--delete-config"]
             .map(|it| commands_of(&overview).contains(it))

@@ -53,6 +53,11 @@ pub struct HealerJudge {
     elected: Option<i32>,
     /// The brokers from which a person may have moved a replica, or which the healer has rebuilt or relieved.
     pub emptied: BTreeSet<i32>,
+    /// The broker on which the topics would behave differently.
+    pub unfit: Option<i32>,
+    /// The topics for which that broker may have counted as the usual one, because it led or had most of them.
+    at_home_on_unfit: BTreeSet<Arc<str>>,
+    pub retired: Option<i32>,
     /// When a broker, a disk or the administrator last gave a reason to move something.
     pub last_cause_ms: i64,
     /// When a replica last began or ended a move, to another broker or disk.
@@ -162,8 +167,19 @@ impl HealerJudge {
         machines: &BTreeMap<i32, Machine>,
     ) {
         for id in previous.cluster.brokers.keys() {
-            assert!(image.cluster.broker(*id).is_some(), "broker {id} is unregistered");
+            let is_registered = image.cluster.broker(*id).is_some();
+            assert!(
+                is_registered || self.retired == Some(*id),
+                "broker {id} is unregistered"
+            );
         }
+        for id in image.cluster.brokers.keys().filter(|id| machines[id].is_retired) {
+            assert!(
+                previous.cluster.broker(*id).is_some(),
+                "the retired broker {id} is back"
+            );
+        }
+        self.observe_unfit_broker(previous);
         if previous.cluster.brokers != image.cluster.brokers {
             self.last_cause_ms = now_ms();
         }
@@ -193,6 +209,22 @@ impl HealerJudge {
         }
         if has_started {
             self.bans.values_mut().for_each(|is_new| *is_new = false);
+        }
+    }
+
+    fn observe_unfit_broker(&mut self, image: &MetadataImage) {
+        let Some(unfit) = self.unfit else { return };
+        for topic in image.topics.iter() {
+            let targets = Vec::from_iter(topic.partitions.values().map(|it| target_of(it)));
+            let running = targets
+                .iter()
+                .flatten()
+                .filter(|id| image.cluster.is_active(**id));
+            let (here, elsewhere): (Vec<i32>, Vec<i32>) = running.partition(|id| **id == unfit);
+            if targets.iter().any(|it| it[0] == unfit) || (!here.is_empty() && here.len() >= elsewhere.len())
+            {
+                self.at_home_on_unfit.insert(topic.name.clone());
+            }
         }
     }
 
@@ -315,6 +347,23 @@ impl HealerJudge {
                 Ban::Outage => sources.iter().any(is_down),
             };
             assert!(!is_broken, "the healer moves {name} despite {ban:?}");
+        }
+        if let Some(unfit) = self
+            .unfit
+            .filter(|_| !self.at_home_on_unfit.contains(&name.topic))
+        {
+            let is_filled = purpose == "fills" && targets.contains(&unfit);
+            assert!(
+                !is_filled,
+                "the healer fills the unfit broker {unfit} with {name}"
+            );
+            assert!(
+                new[0] != unfit,
+                "the healer makes the unfit broker {unfit} the leader of {name}"
+            );
+            if targets.contains(&unfit) {
+                note(format_args!("the healer falls back on an unfit broker: {name}"));
+            }
         }
         if purpose != "fills" {
             self.emptied.extend(&sources);

@@ -1,14 +1,19 @@
 //! What self-healing is for, or must heed. These strike among the other faults, but most do not end by
 //! themselves.
 
+use std::rc::Rc;
+
+use bytes::Bytes;
+
 use super::super::machine::NEVER;
 use super::super::setup::pick;
 use super::super::workloads::admin::UNSET;
+use super::super::workloads::client::pause;
 use super::super::world::World;
 use super::sized_disk::SizedDisk;
 use super::{BROKERS_MAX, note_cause, settings};
 use crate::isolation::{note, now_ms};
-use crate::kinds::{kinds, note_struck};
+use crate::kinds::{is_required, kinds, note_struck};
 use kavka_cluster_client::admin::configs::{
     FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, LOG_DIR_RATE,
 };
@@ -16,6 +21,9 @@ use kavka_concepts::maintenance::MAINTENANCE_BROKERS;
 use kavka_concepts::self_healing::SELF_HEALING;
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_io::sim_network::HostId;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::messages::{BrokerId, UnregisterBrokerRequest};
+use kavka_protocol::private_tags::{ADMIT_TAG, RETIRE_TAG};
 
 pub const CORDONED: &str = "cordoned.log.dirs";
 
@@ -27,6 +35,8 @@ kinds! {
         Absence,
         AbsentRack,
         Join,
+        /// A broker joins on which the topics would behave differently.
+        UnfitJoin,
         FailedDisk,
         /// A log directory is nearly full from now on, or all of the broker have room again.
         SmallDisk,
@@ -38,11 +48,12 @@ kinds! {
 }
 
 /// Each event with its weight.
-pub const EVENTS: [(Event, usize); 10] = [
+pub const EVENTS: [(Event, usize); 11] = [
     (Event::Destruction, 4),
     (Event::Absence, 4),
     (Event::AbsentRack, 2),
-    (Event::Join, 4),
+    (Event::Join, 3),
+    (Event::UnfitJoin, 5),
     (Event::FailedDisk, 3),
     (Event::SmallDisk, 3),
     (Event::Switch, 6),
@@ -81,9 +92,16 @@ impl Event {
                 let may_go = may_go && rack().all(|it| !setup.voters.contains(it)) && fastrand::u8(..3) == 0;
                 rack().for_each(|it| send_away(world, *it, if may_go { NEVER } else { until_ms }));
             }
-            // One id is left for the end of the run.
-            Self::Join if setup.brokers.len() < BROKERS_MAX - 1 => {
+            // One id is left for an unfit broker.
+            Self::Join if setup.brokers.len() < BROKERS_MAX - 1 || is_required(self) => {
                 note_struck(self);
+                join(world);
+            }
+            Self::UnfitJoin if setup.brokers.len() < BROKERS_MAX && healing.unfit.is_none() => {
+                note_struck(self);
+                let id = setup.brokers.len() as i32 + 1;
+                note(format_args!("node {id} is unfit"));
+                set_unfit(world, Some(id));
                 join(world);
             }
             Self::FailedDisk if setup.log_dir_count > 1 && world.machines[&id].broken_dirs.is_empty() => {
@@ -120,7 +138,7 @@ impl Event {
                 );
                 self.ask(world, ConfigResource::topic(&partition.topic), key, list);
             }
-            Self::AbsentRack | Self::Join | Self::FailedDisk => {}
+            Self::AbsentRack | Self::Join | Self::UnfitJoin | Self::FailedDisk => {}
         }
     }
 
@@ -148,6 +166,64 @@ pub fn shrink(world: &World, id: HostId, dir: &str) -> u64 {
 
 pub fn join(world: &mut World) {
     world.add_broker(world.setup.brokers.len() as i32 + 1);
+}
+
+pub fn set_unfit(world: &mut World, id: Option<HostId>) {
+    Rc::make_mut(&mut world.setup).healing.as_mut().unwrap().unfit = id;
+    world.invariants.borrow_mut().healer.as_mut().unwrap().unfit = id;
+}
+
+/// A broker joins and is retired, but its machine keeps starting it.
+pub fn retire_newcomer(world: &mut World) {
+    join(world);
+    let id = *world.setup.brokers.last().unwrap();
+    world.run_until("the newcomer is unfenced", |it| {
+        it.metadata().cluster.is_active(id)
+    });
+    world.stop(id);
+    world.run_until("the newcomer has stopped", |it| it.machines[&id].node.is_none());
+    // An internal topic may have been created meanwhile.
+    if !world
+        .metadata()
+        .topics
+        .partitions()
+        .any(|(_, _, it)| it.replicas.contains(&id))
+    {
+        note(format_args!("node {id} is retired"));
+        let machine = world.machine(id);
+        (machine.is_retired, machine.may_fail) = (true, true);
+        world.invariants.borrow_mut().healer.as_mut().unwrap().retired = Some(id);
+        let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
+        unregister(
+            world,
+            request.with_unknown_tagged_field(RETIRE_TAG, Bytes::new()),
+            move |image| image.cluster.broker(id).is_none(),
+        );
+    }
+    world.restart_after(id, 0);
+}
+
+pub fn admit(world: &mut World, id: HostId) {
+    note(format_args!("node {id} is admitted"));
+    world.machine(id).is_retired = false;
+    let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(-1));
+    let request = request.with_unknown_tagged_field(ADMIT_TAG, id.to_be_bytes().to_vec().into());
+    unregister(world, request, move |image| image.cluster.broker(id).is_some());
+}
+
+fn unregister(
+    world: &mut World,
+    request: UnregisterBrokerRequest,
+    is_done: impl Fn(&MetadataImage) -> bool + 'static,
+) {
+    world.complete("a node is retired or admitted", async move |mut admin| {
+        while !is_done(&admin.invariants.borrow().metadata.clone()) {
+            let _ = admin
+                .send_to(pick(&admin.setup.brokers), 0, request.clone())
+                .await;
+            pause(100..300).await;
+        }
+    });
 }
 
 fn send_away(world: &mut World, id: HostId, until_ms: i64) {

@@ -43,7 +43,7 @@ use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_io::clock::Clock;
 use kavka_io::disk::Disk;
 use kavka_io::sim_network::{HostId, SimHost};
-use rest::{await_rest, is_lost, open_brokers, unfinished_work};
+use rest::{await_rest, is_lost, is_out, open_brokers, unfinished_work};
 
 /// The brokers have the ids from 1 to this, of which the last ones join late.
 const BROKERS_MAX: usize = 7;
@@ -112,6 +112,8 @@ fn random_setup() -> Setup {
         healing: Some(Healing {
             delay_ms: pick(&[1000, 1000, 1500, 2500]),
             racks: pick(&[0, 0, 2, 3]),
+            has_client_listener: fastrand::bool(),
+            unfit: None,
         }),
         ..match fastrand::u8(..5) {
             0 => Setup::random_with_tiers(),
@@ -170,7 +172,7 @@ fn set_for_cluster(world: &mut World, key: &str, value: &'static str) {
 /// A broker whose retention is shorter than another's gets no replicas.
 fn even_out_retention(world: &mut World) {
     for id in world.setup.brokers.clone() {
-        if world.machines[&id].away_until_ms != NEVER {
+        if !is_out(&world.machines[&id]) {
             set(
                 world,
                 ConfigResource::broker(id),
@@ -194,17 +196,21 @@ fn raise_low_rates(world: &mut World) {
     };
     for ((resource, key), _) in judge(world).into_iter().filter(|(_, rate)| rate == "3000") {
         let owner = resource.name.parse().ok().map(|id: HostId| &world.machines[&id]);
-        if owner.is_none_or(|machine| machine.away_until_ms != NEVER) {
+        if owner.is_none_or(|machine| !is_out(machine)) {
             set(world, resource, vec![(key, "20000")]);
         }
     }
 }
 
-/// Of three seeds in a row, one ends with a broker that joins, and one with a disk that is nearly full.
+/// Of three seeds in a row, one ends with a broker that joins, and one with a disk that is nearly full. Every
+/// other seed has a retired broker.
 fn simulate(seed: u64) {
     require_share::<Event>(seed, FIRST_SEEDS, &[]);
     let (mut world, workloads, activities) = begin(random_setup(), choose);
     let world = &mut world;
+    if seed % 2 == 1 {
+        events::retire_newcomer(world);
+    }
     set_for_cluster(world, SELF_HEALING, pick(&settings(10)));
     suffer_faults(world);
     activities.dismiss(&[
@@ -228,7 +234,7 @@ fn simulate(seed: u64) {
     recover(world, &workloads, activities);
     even_out_retention(world);
     match seed % 3 {
-        0 => events::join(world),
+        0 if world.setup.brokers.len() < BROKERS_MAX => events::join(world),
         1 => relieve_at_rest(world),
         _ => {}
     }
@@ -256,15 +262,23 @@ fn cancel_hopeless_moves(world: &World) {
     }
 }
 
-/// A destroyed broker returns empty, and a failed disk with what it had.
+/// A destroyed broker returns empty, a failed disk with what it had, and an unfit broker with a mended file.
 fn bring_all_back(world: &mut World) {
     note("all brokers and disks return");
+    let unfit = world.setup.healing.unwrap().unfit;
+    events::set_unfit(world, None);
     for id in world.setup.brokers.clone() {
         world.machine(id).away_until_ms = 0;
-        if !std::mem::take(&mut world.machine(id).broken_dirs).is_empty() {
+        if unfit == Some(id) {
+            world.machine(id).config = Arc::new(world.setup.config(id, id));
+        }
+        if !std::mem::take(&mut world.machine(id).broken_dirs).is_empty() || unfit == Some(id) {
             world.kill(id);
         }
         world.restart_after(id, fastrand::i64(0..500));
+    }
+    if let Some(retired) = world.machines.values().find(|it| it.is_retired) {
+        events::admit(world, retired.host);
     }
     set_for_cluster(world, MAINTENANCE_BROKERS, UNSET);
     for id in world.setup.brokers.clone() {
@@ -346,6 +360,8 @@ fn lose_broker(in_files: &[(&str, &str)]) -> World {
         healing: Some(Healing {
             delay_ms: 1000,
             racks: 0,
+            has_client_listener: false,
+            unfit: None,
         }),
         ..Setup::random()
     };

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::super::invariants::healer::{has_outage, in_maintenance, is_on, journal_entries};
-use super::super::machine::NEVER;
+use super::super::machine::{Machine, NEVER};
 use super::super::world::World;
 use super::RETENTION;
 use crate::isolation::{note, now_ms};
@@ -40,6 +40,10 @@ fn reports(world: &World) -> String {
     format!("; {:?}", Vec::from_iter(reports.filter(|it| it.is_elected)))
 }
 
+pub fn is_out(machine: &Machine) -> bool {
+    machine.away_until_ms == NEVER || machine.is_retired
+}
+
 /// True if the replica cannot get into the ISR until somebody brings its broker or disk back.
 pub fn is_lost(world: &World, partition: &PartitionRegistration, id: i32) -> bool {
     let machine = &world.machines[&id];
@@ -61,9 +65,7 @@ fn is_stuck(world: &World) -> bool {
 pub fn unfinished_work(world: &World) -> Option<String> {
     let (image, invariants) = (world.metadata(), world.invariants.borrow());
     for id in &world.setup.brokers {
-        let machine = &world.machines[id];
-        let is_out = machine.away_until_ms == NEVER;
-        if image.cluster.is_active(*id) == is_out {
+        if image.cluster.is_active(*id) == is_out(&world.machines[id]) {
             return Some(format!("the metadata is wrong about broker {id}"));
         }
     }
@@ -91,7 +93,8 @@ pub fn unfinished_work(world: &World) -> Option<String> {
         return Some(format!("the journal has {entries:?}"));
     }
     let judge = invariants.healer.as_ref().unwrap();
-    judge.wrong_throttle(&image).or_else(|| unfilled_broker(world))
+    let obstacle = judge.wrong_throttle(&image).or_else(|| unfilled_broker(world));
+    obstacle.or_else(|| partition_in_too_few_racks(world))
 }
 
 /// The brokers that have nothing at all against them as a target.
@@ -130,12 +133,32 @@ fn can_rebuild(world: &World, partition: &PartitionRegistration, lost: &BTreeSet
         && room.len() >= leaving.count()
 }
 
+fn is_whole(world: &World) -> bool {
+    let are_all_open = open_brokers(world).len() == world.setup.brokers.len();
+    is_on(&world.metadata()) && are_all_open && world.setup.healing.unwrap().unfit.is_none()
+}
+
+/// Describes a partition that lacks a rack in which nobody has emptied a broker, although the cluster is whole.
+fn partition_in_too_few_racks(world: &World) -> Option<String> {
+    let (image, invariants, healing) = (world.metadata(), world.invariants.borrow(), world.setup.healing?);
+    let emptied = &invariants.healer.as_ref().unwrap().emptied;
+    let takers = world.setup.brokers.iter().filter(|id| !emptied.contains(id));
+    let open_racks = BTreeSet::from_iter(takers.map(|id| healing.rack_of(*id)));
+    let (topic, index, it) = image.topics.partitions().find(|(topic, index, it)| {
+        let name = TopicPartition::new(topic.name.clone(), *index);
+        let is_damaged = (invariants.partitions.get(&name)).is_some_and(|it| !it.damaged.is_empty());
+        let racks = BTreeSet::from_iter(it.replicas.iter().map(|id| healing.rack_of(*id)));
+        racks.len() < it.replicas.len() && !open_racks.is_subset(&racks) && !is_damaged
+    })?;
+    is_whole(world).then(|| format!("{}-{index} is in too few racks: {it:?}", topic.name))
+}
+
 /// Describes a broker that has far less than an even share of its rack's replicas, although the cluster is
 /// whole and nobody has emptied it.
 fn unfilled_broker(world: &World) -> Option<String> {
     let (image, invariants) = (world.metadata(), world.invariants.borrow());
     let (brokers, healing) = (&world.setup.brokers, world.setup.healing.unwrap());
-    if !is_on(&image) || open_brokers(world).len() < brokers.len() {
+    if !is_whole(world) {
         return None;
     }
     let count = |id: &i32| {
