@@ -1,6 +1,8 @@
 """One of the twins: two brokers with two disks each, which carry steps out and are looked at."""
 
+import contextlib
 import itertools
+import os
 import time
 from collections.abc import Mapping
 from pathlib import Path
@@ -130,6 +132,14 @@ class Twin(Cluster):
             raise OSError(f"the segments of {partition} keep changing on {self.kind}")
         return view
 
+    def age_segments(self, partition: steps.Partition) -> None:
+        """kavka spares a segment for up to a day after its last append, which the time of its file tells."""
+        seconds = time.time() - (steps.DAY_MS + steps.HOUR_MS) / 1000
+        for file in self._segment_files(partition):
+            with contextlib.suppress(FileNotFoundError):
+                if file.stat().st_size:
+                    os.utime(file, (seconds, seconds))
+
     def _disks(self, node: Node) -> list[Path]:
         return [node.data, node.directory / "other-disk"]
 
@@ -137,9 +147,11 @@ class Twin(Cluster):
         """If no replica runs, this is a broker that will refuse the request."""
         return next((self[each] for each in self._replicas[partition] if self[each].process), self[1])
 
+    def _segment_files(self, partition: steps.Partition) -> list[Path]:
+        return sorted(self._leader(partition).directory.glob(f"*/{partition[0]}-{partition[1]}/*.log"))
+
     def _segments(self, partition: steps.Partition) -> dict[int, int]:
-        files = self._leader(partition).directory.glob(f"*/{partition[0]}-{partition[1]}/*.log")
-        return {int(file.stem): file.stat().st_size for file in sorted(files)}
+        return {int(file.stem): file.stat().st_size for file in self._segment_files(partition)}
 
     def _await_metadata(self) -> None:
         """A broker shows a change before it has acted on it. It has acted once it shows the next change."""

@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from twin_records import Record, encode
 from twin_steps import FOREVER
 
+KEEPS_OLD_SEGMENT = "keeps a segment beyond retention.ms"
+
 
 @dataclasses.dataclass
 class View:
@@ -114,7 +116,7 @@ class History:
         # A segment that the cleaner has emptied expires by the time of its file.
         if any(offset in view.records for offset in segments[0]):
             if all(self.written[offset].age_ms > policy.retention_ms for offset in segments[0]):
-                return "keeps a segment beyond retention.ms"
+                return KEEPS_OLD_SEGMENT
             if sum(view.segments.values()) - view.segments[bases[0]] >= policy.retention_bytes:
                 return "keeps a segment beyond retention.bytes"
         elif len(segments) > 1 and segments[0].stop <= view.start:

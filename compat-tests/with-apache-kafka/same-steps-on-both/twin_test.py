@@ -13,7 +13,7 @@ import results
 import twin_steps as steps
 from cluster import APACHE, KINDS, PATIENCE_SECONDS, Struct
 from twin_cluster import Twin
-from twin_rules import History, Policy
+from twin_rules import KEEPS_OLD_SEGMENT, History, Policy
 
 STEPS = 100
 
@@ -85,6 +85,8 @@ class Comparison:
             if harm := history.harm(view):
                 raise AssertionError(f"{partition}: {twin.kind} {harm}{shown}")
             if work := history.work_left(view, policy):
+                if work == KEEPS_OLD_SEGMENT and twin.kind != APACHE:
+                    twin.age_segments(partition)
                 return f"{twin.kind} {work}{shown}"
         if history.is_determined and views[0] != views[1]:
             return f"the twins differ{shown}"

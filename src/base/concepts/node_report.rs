@@ -41,6 +41,8 @@ pub struct NodeReport {
     pub cluster_id: String,
     /// The listener by which the node was asked.
     pub listener: String,
+    /// From a broker: the name, host and port of each listener that it advertises.
+    pub listeners: Vec<(String, String, u16)>,
     /// The other listeners at which clients have asked for metadata, but none has produced or consumed since
     /// the start. Each has its advertised host and port.
     pub unused_listeners: Vec<(String, String, u16)>,
@@ -312,6 +314,10 @@ pub enum TroubleKind {
         min_isr: usize,
         replicas: usize,
     },
+    /// The topic was created with two replicas only because too few brokers ran, and now there are enough.
+    TwoReplicas {
+        topic: String,
+    },
     /// Within the last day, retention has met records whose timestamps lie in the early 1970s.
     MisdatedRecords {
         partition: Partition,
@@ -342,7 +348,7 @@ pub enum TroubleKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ClockDoubt {
-    /// Most nodes agree on another time, so nothing expires.
+    /// Most nodes agree on another time. Things expire by the earlier of the two.
     Outvoted { ahead_ms: i64 },
     /// Things expire by the earlier of the times before and after the jump.
     Jumped { ahead_ms: i64, left_ms: i64 },

@@ -8,7 +8,7 @@ use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_telemetry::complaints;
 
 /// The names that the metrics always show. The partitions that wait for replicas have a metric of their own.
-const MEASURED_KINDS: [&str; 35] = [
+const MEASURED_KINDS: [&str; 36] = [
     "no_quorum",
     "disk_full",
     "disk_stalled",
@@ -39,6 +39,7 @@ const MEASURED_KINDS: [&str; 35] = [
     "disk_filling",
     "streams_group_unready",
     "min_isr_above_replicas",
+    "two_replicas",
     "misdated_records",
     "clock_in_doubt",
     "internal_topic_deleted",
@@ -82,6 +83,7 @@ fn name_of(kind: &TroubleKind) -> &'static str {
         TroubleKind::DiskFilling { .. } => "disk_filling",
         TroubleKind::StreamsGroupUnready { .. } => "streams_group_unready",
         TroubleKind::MinIsrAboveReplicas { .. } => "min_isr_above_replicas",
+        TroubleKind::TwoReplicas { .. } => "two_replicas",
         TroubleKind::MisdatedRecords { .. } => "misdated_records",
         TroubleKind::ClockInDoubt { .. } => "clock_in_doubt",
         TroubleKind::InternalTopicDeleted { .. } => "internal_topic_deleted",

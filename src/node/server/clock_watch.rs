@@ -59,8 +59,8 @@ pub(super) async fn run(
 fn log(doubt: Option<ClockDoubt>) {
     match doubt {
         Some(ClockDoubt::Outvoted { ahead_ms }) => warn!(
-            "the clock differs by {:+} s from that of most nodes, so retention by time and all other expiry \
-             pause on this node until its clock is right",
+            "the clock differs by {:+} s from that of most nodes; things expire by the earlier of the two \
+             times",
             ahead_ms / 1000
         ),
         Some(ClockDoubt::Jumped { ahead_ms, left_ms }) => warn!(

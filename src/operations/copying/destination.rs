@@ -141,6 +141,21 @@ impl Destination {
         configs: &'a Values,
     ) -> BoxFuture<'a, ClusterResult<()>> {
         Box::pin(async move {
+            self.configs_if_created(name, partitions, replicas, configs)
+                .await
+                .map(drop)
+        })
+    }
+
+    /// Like `try_creation`, and returns the configs that would be in force.
+    pub(crate) fn configs_if_created<'a>(
+        &'a self,
+        name: &'a str,
+        partitions: usize,
+        replicas: i16,
+        configs: &'a Values,
+    ) -> BoxFuture<'a, ClusterResult<Values>> {
+        Box::pin(async move {
             let configs = configs.iter().map(|(key, value)| {
                 CreatableTopicConfig::default()
                     .with_name(text(key))
@@ -157,10 +172,12 @@ impl Destination {
                     .with_validate_only(true)
             };
             let read = |response: CreateTopicsResponse| {
-                response
-                    .topics
-                    .iter()
-                    .try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
+                let mut topics = response.topics.iter();
+                topics.try_for_each(|it| check(it.error_code, it.error_message.as_ref()))?;
+                let configs = response.topics.into_iter().filter_map(|it| it.configs).flatten();
+                Ok(Values::from_iter(configs.filter_map(|it| {
+                    Some((it.name.to_string(), it.value?.to_string()))
+                })))
             };
             Box::pin(self.cluster.call(Route::Any, request, read)).await
         })

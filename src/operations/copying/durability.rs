@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use crate::configs::{Values, number};
 use crate::destination::Destination;
 use crate::sentences::some_of;
 use crate::{At, CopyResult};
-use kavka_cluster_client::Node;
+use kavka_cluster_client::{Metadata, Node};
 use kavka_concepts::{ConfigResource, ConfigResourceType};
 
 pub const MIN_ISR: &str = "min.insync.replicas";
@@ -16,6 +17,20 @@ pub const MIN_ISR: &str = "min.insync.replicas";
 pub struct Durability {
     pub replicas: Option<i64>,
     pub min_isr: Option<i64>,
+}
+
+/// The `min.insync.replicas` that the destination gives a new topic by itself. `None` means unknown.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct DefaultMinIsr {
+    of_brokers: Option<i64>,
+    with_three_replicas: Option<i64>,
+}
+
+impl DefaultMinIsr {
+    pub fn with(self, replicas: Option<i64>) -> Option<i64> {
+        let raised = self.with_three_replicas.filter(|_| replicas >= Some(3));
+        raised.or(self.of_brokers)
+    }
 }
 
 impl Durability {
@@ -37,11 +52,11 @@ impl Durability {
     pub fn min_isr_to_set(
         self,
         replicas: Option<i64>,
-        default: Option<i64>,
+        default: DefaultMinIsr,
         running: &[Node],
     ) -> Option<i64> {
         self.min_isr_for(replicas)
-            .filter(|min| Some(*min) > default && *min <= running.len() as i64)
+            .filter(|min| Some(*min) > default.with(replicas) && *min <= running.len() as i64)
     }
 }
 
@@ -80,7 +95,23 @@ impl Destination {
         Ok(registered.nodes.len() as i16)
     }
 
-    pub async fn default_min_isr(&self) -> Option<i64> {
+    /// The brokers' configs do not show kavka's default for three replicas. So this tries the creation of one
+    /// of the topics `names` that is not `here` yet.
+    pub async fn default_min_isr(&self, names: &[&str], here: &Metadata) -> DefaultMinIsr {
+        let (of_brokers, mut with_three_replicas) = (self.min_isr_of_brokers().await, None);
+        if of_brokers == Some(1)
+            && let Some(name) = names.iter().find(|name| here.topic(name).is_err())
+            && let Ok(configs) = self.configs_if_created(name, 1, 3, &Values::new()).await
+        {
+            with_three_replicas = number(&configs, MIN_ISR);
+        }
+        DefaultMinIsr {
+            of_brokers,
+            with_three_replicas,
+        }
+    }
+
+    async fn min_isr_of_brokers(&self) -> Option<i64> {
         let id = self.nodes().await.ok()?.first()?.id.to_string();
         let broker = [ConfigResource::new(ConfigResourceType::Broker, id.as_str())];
         let described = self.describe_configs(&broker, Some(&[MIN_ISR])).await.ok()?;

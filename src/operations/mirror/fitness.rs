@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::Mirror;
 use kavka_cluster_client::{Cluster, ClusterResult, Metadata};
 use kavka_copying::configs::{describe, number};
-use kavka_copying::durability::{Durability, MIN_ISR, weaker_durability};
+use kavka_copying::durability::{DefaultMinIsr, Durability, MIN_ISR, weaker_durability};
 use kavka_copying::{At, CopyResult};
 
 /// That of each of these topics that the cluster has.
@@ -51,12 +51,12 @@ impl Mirror {
     ) -> CopyResult<BTreeMap<String, [Durability; 2]>> {
         let originals = durabilities(&self.source, source, names).await.at_source()?;
         let (chosen, least) = (self.chosen_durability(), self.replicas_of_new_copies(copy));
-        let (mut most, mut default_min_isr) = (least, None);
+        let (mut most, mut default_min_isr) = (least, DefaultMinIsr::default());
         if chosen.replicas.is_none() && originals.values().any(|it| it.replicas > Some(least.into())) {
             most = least.max(self.destination.broker_count().await?);
         }
         if originals.values().any(|it| it.min_isr_for(None).is_some()) {
-            default_min_isr = self.destination.default_min_isr().await;
+            default_min_isr = self.destination.default_min_isr(names, copy).await;
         }
         let plans = originals.into_iter().map(|(name, original)| {
             let count = original.replicas.unwrap_or(0).clamp(least.into(), most.into());
@@ -78,9 +78,9 @@ impl Mirror {
         let copies = durabilities(&self.destination, sides[1], names)
             .await
             .at_destination()?;
-        let default_min_isr = self.destination.default_min_isr().await;
+        let default_min_isr = self.destination.default_min_isr(names, sides[1]).await;
         let topics = plans.into_iter().map(|(name, [original, mut new])| {
-            new.min_isr = new.min_isr.or(default_min_isr);
+            new.min_isr = new.min_isr.or(default_min_isr.with(new.replicas));
             let copy = copies.get(&name).copied().unwrap_or(new);
             (name, original, copy)
         });

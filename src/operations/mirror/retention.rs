@@ -134,7 +134,7 @@ impl Mirror {
         for (key, value) in remembered(&self.state(), name).withheld {
             self.remark(Level::Warning.of(format!(
                 "{name} keeps {key}=-1, because the source's last known value could delete records \
-                 at once. This puts it back: kavka configs --alter --topic {name} --add-config {key}={value}"
+                 soon. This puts it back: kavka configs --alter --topic {name} --add-config {key}={value}"
             )));
         }
     }

@@ -10,6 +10,7 @@ use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
 use kavka_record::{BatchBuilder, BatchOptions};
 use tempfile::TempDir;
 
+use crate::log_store::backfill::age_segments;
 use crate::mirror::acls::create_topics;
 use crate::mirror::commands::{commit, next_value, produce, run, values, wait_for};
 use crate::schemas::registry::{Http, node_with_registry};
@@ -252,6 +253,9 @@ fn retention_that_would_delete_restored_records_comes_back_only_on_request() {
         ],
     );
     backup.expect(&node, "restore --rename orders=applied --apply-retention", 0, &[]);
+    for name in ["orders", "applied"] {
+        age_segments(&node, name, 1);
+    }
     wait_for(
         &node,
         "get-offsets --topic applied --time earliest",

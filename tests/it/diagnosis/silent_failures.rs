@@ -9,6 +9,7 @@ use kavka_record::BatchBuilder;
 use crate::coordinators::groups::{find_coordinator, group};
 use crate::coordinators::offsets::commit;
 use crate::diagnosis::{Operator, kinds, own_kinds};
+use crate::log_store::backfill::age_segments;
 use crate::mirror::copy_append::MARKED;
 use crate::monitoring::metrics;
 use crate::schemas::registry::{Http, node_with_registry};
@@ -230,6 +231,7 @@ fn topic_whose_records_are_stamped_in_seconds_keeps_them_and_is_named() {
     ] {
         topic::create(&mut client, name, 1, &[]);
         produce_at(&mut client, name, time_ms, 1);
+        age_segments(&node, name, 25);
     }
     operator.follows(
         &operator.sees("misdated_records", "sensors"),

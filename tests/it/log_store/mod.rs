@@ -1,5 +1,6 @@
 //! Logs and their directories, over restarts and on troubled disks.
 
+pub mod backfill;
 pub mod cordons;
 pub mod full_disk;
 mod log_dirs;

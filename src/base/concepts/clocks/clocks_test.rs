@@ -11,6 +11,8 @@ const PATIENCE: i64 = HOUR;
 const START: i64 = 1_700_000_000_000;
 const PAUSED: Option<i64> = None;
 const RIGHT: Option<i64> = Some(0);
+/// The latest time that the right clocks do not contradict.
+const OF_MAJORITY: Option<i64> = Some(TOLERANCE_MS);
 
 #[derive(Default)]
 struct Machine {
@@ -115,11 +117,11 @@ impl Cluster {
 }
 
 #[test]
-fn only_the_outvoted_node_pauses_even_if_it_leads() {
+fn outvoted_node_expires_by_the_earlier_time_even_if_it_leads() {
     for wrong in 0..3 {
         for ahead_ms in [MONTH, -MONTH] {
             let (mut clocks, mut expiries) = ([0; 3], [RIGHT; 3]);
-            (clocks[wrong], expiries[wrong]) = (ahead_ms, PAUSED);
+            (clocks[wrong], expiries[wrong]) = (ahead_ms, Some(ahead_ms.min(TOLERANCE_MS)));
             let mut cluster = Cluster::start(&clocks);
             assert_eq!(cluster.expiries(), [PAUSED; 3]);
             for ms in [SECOND, 3 * DAY] {
@@ -152,7 +154,7 @@ fn clock_that_is_set_right_is_believed_at_once() {
 #[test]
 fn small_difference_pauses_nothing_and_deletes_nothing_early() {
     let cluster = Cluster::running(&[0, 10 * MINUTE, 0]);
-    assert_eq!(cluster.expiries(), [RIGHT, Some(TOLERANCE_MS), RIGHT]);
+    assert_eq!(cluster.expiries(), [RIGHT, OF_MAJORITY, RIGHT]);
     assert_eq!(Cluster::running(&[0, -10 * MINUTE, 0]).stamps(), [0; 3]);
 }
 
@@ -208,10 +210,10 @@ fn lasting_jump_is_not_believed_against_the_majority() {
     cluster.jump(0, MONTH);
     for _ in 0..200 {
         cluster.run(MINUTE);
-        assert!(cluster.expiries()[0] <= RIGHT);
+        assert!(cluster.expiries()[0] <= OF_MAJORITY);
         assert_eq!(cluster.expiries()[1..], [RIGHT; 2]);
     }
-    assert_eq!(cluster.expiries()[0], PAUSED);
+    assert_eq!(cluster.expiries()[0], OF_MAJORITY);
 }
 
 #[test]
@@ -220,7 +222,7 @@ fn agreement_outlives_an_absent_node_and_a_restart_but_not_for_ever() {
     (cluster.cut_off, cluster.leader) = (vec![0], 1);
     cluster.restart(1, MONTH);
     cluster.run(DAY / 2);
-    assert_eq!(cluster.expiries(), [RIGHT, PAUSED, RIGHT]);
+    assert_eq!(cluster.expiries(), [RIGHT, OF_MAJORITY, RIGHT]);
     cluster.run(DAY);
     assert_eq!(cluster.expiries(), [RIGHT, Some(MONTH), RIGHT]);
 }

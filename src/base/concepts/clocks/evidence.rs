@@ -9,8 +9,7 @@ use crate::node_report::ClockDoubt;
 
 /// A smaller jump or difference is not worth a correction.
 pub(super) const TOLERANCE_MS: i64 = 5000;
-/// Clocks agree if they are at most this far apart. A machine without NTP drifts by minutes, and its disk
-/// must not fill up for that, so such a node goes on expiring by the time of the others.
+/// Clocks agree if they are at most this far apart, because a machine without NTP drifts by minutes.
 pub const OUTVOTED_BEYOND_MS: i64 = 15 * 60_000;
 /// The clock of an absent node counts for this long, and so does an agreement that is not renewed.
 const MEMORY_MS: i64 = 24 * 3_600_000;
@@ -251,8 +250,8 @@ impl ClockEvidence {
 
     /// Things expire by this time, or by the wall clock if that is earlier. With `None`, nothing does.
     pub fn expiry_origin_ms(&self) -> Option<i64> {
-        let is_paused = self.waiting_since_ms.is_some() || self.is_outvoted();
-        (!is_paused).then_some(self.steady_origin_ms.min(self.agreed_origin_ms()))
+        let earliest_ms = self.steady_origin_ms.min(self.agreed_origin_ms());
+        self.waiting_since_ms.is_none().then_some(earliest_ms)
     }
 
     /// The latest time that the majority would not contradict.
@@ -261,14 +260,9 @@ impl ClockEvidence {
             .map_or(i64::MAX, |it| it.latest_origin_ms + TOLERANCE_MS)
     }
 
-    fn is_outvoted(&self) -> bool {
-        self.agreement
-            .is_some_and(|it| it.excess_ms(self.steady_origin_ms).abs() > OUTVOTED_BEYOND_MS)
-    }
-
     pub fn doubt(&self) -> Option<ClockDoubt> {
-        if let Some(agreement) = self.agreement.filter(|_| self.is_outvoted()) {
-            let ahead_ms = agreement.excess_ms(self.steady_origin_ms);
+        let excess_ms = self.agreement.map(|it| it.excess_ms(self.steady_origin_ms));
+        if let Some(ahead_ms) = excess_ms.filter(|ms| ms.abs() > OUTVOTED_BEYOND_MS) {
             return Some(ClockDoubt::Outvoted { ahead_ms });
         }
         let left_ms = |since_ms: i64| since_ms + self.patience_ms - self.now_ms;

@@ -16,6 +16,7 @@ use kavka_record::effort::Allowance;
 use kavka_record::{BatchBuilder, BatchOptions, Batches, records_of};
 
 const NOW: i64 = 1_700_000_000_000;
+const DAY_MS: i64 = 86_400_000;
 
 struct Fixture {
     disk: Arc<SimDisk>,
@@ -439,7 +440,6 @@ fn retention_by_time_removes_old_segments_the_active_one_too() {
 
 #[test]
 fn retention_of_misdated_records_counts_from_their_file() {
-    const DAY_MS: i64 = 86_400_000;
     // In the last case, a right timestamp must not take the later records with it.
     for timestamps in [&[NOW / 1000][..], &[0], &[NOW - 2 * DAY_MS, NOW / 1000]] {
         let fixture = fixture(&[("retention.ms", &DAY_MS.to_string())]);
@@ -454,6 +454,57 @@ fn retention_of_misdated_records_counts_from_their_file() {
         assert_eq!(fixture.log.delete_old_segments(NOW + DAY_MS).unwrap(), 0);
         assert_eq!(fixture.log.delete_old_segments(NOW + DAY_MS + 1).unwrap(), 1);
     }
+}
+
+/// Appends a segment's worth of last month's records, while the machine's clock shows `file_ms`.
+fn backfill(fixture: &Fixture, file_ms: i64) {
+    fixture.disk.set_now_ms(file_ms);
+    fixture.append(&batch(4, 100, NOW - 30 * DAY_MS));
+}
+
+#[test]
+fn backfill_is_spared_for_a_day_or_a_shorter_retention() {
+    for (retention_ms, spared_ms) in [(7 * DAY_MS, DAY_MS), (10_000, 10_000)] {
+        let retention_ms = retention_ms.to_string();
+        let fixture = fixture(&[("internal.segment.bytes", "900"), ("retention.ms", &retention_ms)]);
+        backfill(&fixture, NOW - 1000);
+        backfill(&fixture, NOW);
+        let deleted = [-1000, -999, 0, 1].map(|ms| fixture.log.delete_old_segments(NOW + spared_ms + ms));
+        assert_eq!(deleted.map(Result::unwrap), [0, 1, 0, 1]);
+    }
+}
+
+#[test]
+fn backfill_is_not_spared_beyond_the_size_or_below_the_log_start() {
+    let fixture = fixture(&[("internal.segment.bytes", "900"), ("retention.bytes", "1")]);
+    backfill(&fixture, NOW);
+    backfill(&fixture, NOW);
+    assert_eq!(fixture.log.delete_old_segments(NOW).unwrap(), 1);
+    fixture.log.maybe_increment_log_start_offset(8).unwrap();
+    assert_eq!(fixture.log.delete_old_segments(NOW).unwrap(), 1);
+}
+
+#[test]
+fn files_from_the_future_are_spared_for_one_day_together() {
+    let fixture = fixture(&[("internal.segment.bytes", "900")]);
+    for _ in 0..3 {
+        backfill(&fixture, NOW + 365 * DAY_MS);
+    }
+    assert_eq!(fixture.log.delete_old_segments(NOW).unwrap(), 0);
+    fixture.clock.advance(DAY_MS + 1);
+    assert_eq!(fixture.log.delete_old_segments(NOW + DAY_MS + 1).unwrap(), 3);
+}
+
+#[test]
+fn backfill_that_never_ends_loses_its_beginning() {
+    let fixture = fixture(&[]);
+    for step in 0..12 {
+        let now_ms = NOW + step * DAY_MS / 4;
+        backfill(&fixture, now_ms);
+        fixture.log.delete_old_segments(now_ms).unwrap();
+        fixture.clock.advance(DAY_MS / 4);
+    }
+    assert_eq!(fixture.log.segment_base_offsets(), [24, 44]);
 }
 
 #[test]

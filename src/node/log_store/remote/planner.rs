@@ -174,6 +174,8 @@ impl Situation<'_> {
                     largest if is_misdated(largest, retention.ms) => piece.segment.began_ms,
                     largest => largest,
                 },
+                // The catalog has no time of the last append, but the upload began after that.
+                last_append_ms: piece.segment.began_ms,
                 offsets: piece.offsets,
             });
         let all = Vec::from_iter(remote.chain(self.log.segments.iter().cloned()));
@@ -181,7 +183,8 @@ impl Situation<'_> {
         for stretch in all.iter().filter(|stretch| !stretch.offsets.is_empty()) {
             bytes_after -= stretch.size_bytes;
             let age_ms = self.now_ms.saturating_sub(stretch.largest_timestamp_ms);
-            let is_too_old = retention.ms >= 0 && age_ms > retention.ms;
+            let is_spared = retention.spares(stretch.last_append_ms, self.now_ms);
+            let is_too_old = retention.ms >= 0 && age_ms > retention.ms && !is_spared;
             let is_beyond_size = u64::try_from(retention.bytes).is_ok_and(|limit| bytes_after >= limit);
             let is_expired = stretch.offsets.end <= start || is_beyond_size || is_too_old;
             if !is_expired || stretch.offsets.end > self.log.high_watermark {

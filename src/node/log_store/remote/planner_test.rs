@@ -45,6 +45,7 @@ impl Fixture {
             offsets: pair[0]..pair[1],
             size_bytes: pair[1].abs_diff(pair[0]),
             largest_timestamp_ms: pair[1] - 1,
+            last_append_ms: pair[1] - 1,
         };
         let end = *bounds.last().unwrap();
         let log = LogOutline {
@@ -217,6 +218,24 @@ fn misdated_remote_segment_is_as_old_as_its_upload() {
     };
     let start_at = |now_ms| it.ask(|situation| Situation { now_ms, ..situation }.log_start_offset(retention));
     assert_eq!([HOUR_MS, HOUR_MS + 1].map(start_at), [0, 100]);
+}
+
+#[test]
+fn backfill_is_spared_in_both_tiers_but_not_beyond_the_size() {
+    let mut it = Fixture::new(500, &[600, 700, 700], &[(0, 0)]);
+    it.finished(500..600);
+    let mut uploaded = RemoteSegment::clone(&it.ask(|it| it.remote.segments().next().unwrap().clone()));
+    (uploaded.began_ms, uploaded.state) = (900, CopyStarted);
+    it.catalog = Catalog::default();
+    it.catalog.apply(1, Event::Announced(uploaded.clone()));
+    it.catalog
+        .apply(2, Event::update_of(&uploaded, CopyFinished, 2, 0));
+    it.log.segments[0].last_append_ms = 950;
+    assert_eq!(
+        [100, 99, 49].map(|ms| it.start(Retention { ms, bytes: -1 })),
+        [500, 600, 700]
+    );
+    assert_eq!(it.start(Retention { ms: 100, bytes: 0 }), 700);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::nodes::heartbeats::{BrokerIdAndEpoch, Heartbeats};
 use super::partitions::log_reports::LogReports;
 use super::topic_admin::colliding_names::CollidingNames;
 use kavka_concepts::metadata_version::MetadataVersion;
-use kavka_concepts::{ConfigResource, ConfigResourceType, ControllerRandom};
+use kavka_concepts::{ConfigResource, ControllerRandom};
 use kavka_config::{KafkaConfig, dynamic_config};
 use kavka_io::clock::MonotonicMs;
 use kavka_metadata::{BrokerRegistration, MetadataDelta, MetadataImage, MetadataProvenance, ReplayError};
@@ -395,8 +395,11 @@ impl ControllerState {
             last_contained_offset: offset,
             ..state.image.provenance
         }));
-        let mut changed = delta.changed_configs().iter();
-        if changed.any(|resource| resource.resource_type == ConfigResourceType::Broker) {
+        let applying = [
+            ConfigResource::broker_default(),
+            ConfigResource::broker(self.node_id()),
+        ];
+        if applying.iter().any(|it| delta.changed_configs().contains(it)) {
             state.effective_config = self.effective_config_of(&state.image);
         }
     }

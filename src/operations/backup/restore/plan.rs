@@ -137,7 +137,9 @@ impl Restore<'_> {
     /// Gives each target its replicas and configs, and notes where those promise less than the source's did.
     async fn apply_settings(&self, targets: &mut [Target], here: &Metadata) -> CopyResult {
         let brokers = self.destination.broker_count().await?;
-        let (default_min_isr, mut changes) = (self.destination.default_min_isr().await, Vec::new());
+        let names = Vec::from_iter(targets.iter().map(|it| it.name.as_str()));
+        let default_min_isr = self.destination.default_min_isr(&names, here).await;
+        let mut changes = Vec::new();
         for Target { name, manifest, .. } in targets {
             let source = Durability {
                 replicas: Some(manifest.replicas.into()),
@@ -164,7 +166,7 @@ impl Restore<'_> {
             }
             let copy = Durability {
                 replicas,
-                min_isr: configs::number(&manifest.configs, MIN_ISR).or(default_min_isr),
+                min_isr: configs::number(&manifest.configs, MIN_ISR).or(default_min_isr.with(replicas)),
             };
             changes.push((name.clone(), source, copy));
         }

@@ -8,8 +8,6 @@ use kavka_shell::units::duration;
 
 const CLOCKS_APART_MAX_MS: i64 = 5000;
 const USE_NTP: &str = "Let all machines take their time from NTP.";
-const PAUSED: &str = "Its retention by time is paused, as is its expiry of offsets, producers and tombstones, so \
-                      its disks can fill up.";
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let mut findings = Vec::from_iter(case.reported().filter_map(|reported| match reported.kind {
@@ -34,8 +32,12 @@ fn in_doubt(node: i32, doubt: ClockDoubt) -> Finding {
                 "The clock of node {node} is {} that of most nodes.",
                 distance(ahead_ms)
             );
-            Finding::new(Kind::ClockOutvoted, Level::Trouble, title, PAUSED)
-                .step("Set its clock, best by NTP. Retention then goes on without a restart.")
+            let effect = match ahead_ms > 0 {
+                true => "The timestamps that it sets lie in the future, and it refuses tokens early.",
+                false => "Its retention by time, and all other expiry, is late by that much.",
+            };
+            Finding::new(Kind::ClockOutvoted, Level::Trouble, title, effect)
+                .step("Set its clock, best by NTP. It needs no restart.")
         }
         ClockDoubt::Jumped { ahead_ms, left_ms } => {
             let title = format!(
@@ -53,7 +55,10 @@ fn in_doubt(node: i32, doubt: ClockDoubt) -> Finding {
         }
         ClockDoubt::Unconfirmed { left_ms } => {
             let title = format!("Since its start, node {node} has found no majority of clocks that agree.");
-            let effect = format!("{PAUSED} In {} it goes by its own clock.", duration(left_ms));
+            let effect = format!(
+                "Its retention by time is paused, as is all other expiry. In {} it goes by its own clock.",
+                duration(left_ms)
+            );
             Finding::new(Kind::ClockUnconfirmed, Level::Advice, title, effect)
                 .step("Start the nodes that are down, and let all machines take their time from NTP.")
         }

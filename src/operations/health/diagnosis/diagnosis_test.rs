@@ -523,13 +523,13 @@ fn only_broker_is_compared_with_the_clock_of_the_tool() {
 }
 
 #[test]
-fn outvoted_clock_is_named_with_its_paused_retention() {
-    let ahead_ms = 30 * 86_400_000;
+fn outvoted_clock_is_named_with_its_late_retention() {
+    let ahead_ms = -30 * 86_400_000;
     let doubt = kavka_concepts::node_report::ClockDoubt::Outvoted { ahead_ms };
     let findings = diagnosis_of(&cluster_of([broker(vec![TroubleKind::ClockInDoubt { doubt }])]));
     assert_eq!(findings[0].level, Level::Trouble);
-    assert!(findings[0].title.contains("clock of node 1 is 30 days ahead"));
-    assert!(findings[0].effect.contains("retention by time is paused"));
+    assert!(findings[0].title.contains("clock of node 1 is 30 days behind"));
+    assert!(findings[0].effect.contains("is late by that much"));
 }
 
 #[test]

@@ -118,6 +118,8 @@ pub(super) enum Kind {
     QuorumFragile,
     InternalTopicUnderprotected,
     OneReplica,
+    TwoReplicas,
+    TooFewRacks,
     ProtectionNotEnforced,
     SchemaChecksNotEnforced,
     SchemaCheckWithoutTopic,

@@ -59,8 +59,8 @@ fn restart_with_clock(scene: &mut Scene, ahead_ms: i64) {
     });
 }
 
-/// Returns the brokers whose expiry pauses.
-fn expect_nothing_lost(scene: &mut Scene) -> Vec<i32> {
+/// It also expects that the expiry of no broker pauses.
+fn expect_nothing_lost(scene: &mut Scene) {
     scene.world.run_for(5 * CHECK_MS);
     let found = scene.world.complete("the offset is read", async |mut client| {
         loop {
@@ -70,7 +70,6 @@ fn expect_nothing_lost(scene: &mut Scene) -> Vec<i32> {
         }
     });
     assert_eq!(found, OFFSET, "the offset has expired");
-    let mut paused = Vec::new();
     for id in [A, B, C] {
         let Some(node) = scene.world.node(id) else {
             continue;
@@ -81,11 +80,8 @@ fn expect_nothing_lost(scene: &mut Scene) -> Vec<i32> {
             .iter()
             .find(|log| *log.topic_partition() == TOPIC.partition(0));
         assert_eq!(log.unwrap().log_start_offset(), 0, "the record has expired");
-        if node.process.inspect(|| services.node_clock.expiry_ms()) == 0 {
-            paused.push(id);
-        }
+        assert_ne!(node.process.inspect(|| services.node_clock.expiry_ms()), 0);
     }
-    paused
 }
 
 fn needs_doubt(scenario: fn()) {
@@ -104,9 +100,9 @@ fn broker_whose_clock_is_ahead_deletes_nothing() {
         let mut scene = scene(check_often);
         commit(&mut scene);
         set_clock(&mut scene, MONTH_MS);
-        assert!(expect_nothing_lost(&mut scene).is_empty());
+        expect_nothing_lost(&mut scene);
         restart_with_clock(&mut scene, MONTH_MS);
-        assert_eq!(expect_nothing_lost(&mut scene), [A]);
+        expect_nothing_lost(&mut scene);
     });
 }
 
@@ -119,7 +115,7 @@ fn active_controller_whose_clock_is_ahead_is_outvoted() {
         });
         commit(&mut scene);
         restart_with_clock(&mut scene, MONTH_MS);
-        assert_eq!(expect_nothing_lost(&mut scene), [A]);
+        expect_nothing_lost(&mut scene);
     });
 }
 
@@ -130,6 +126,37 @@ fn broker_whose_clock_is_behind_stamps_nothing_that_others_expire_early() {
         restart_with_clock(&mut scene, -MONTH_MS);
         commit(&mut scene);
         scene.kill_until_fenced(A);
-        assert!(expect_nothing_lost(&mut scene).is_empty());
+        expect_nothing_lost(&mut scene);
     });
+}
+
+#[test]
+fn retention_goes_on_where_the_leader_is_outvoted() {
+    const RETENTION_MS: i64 = 3_600_000;
+    const ERROR_MS: i64 = 20 * 60_000;
+    let simulation = Isolated::new(|seed| {
+        let mut scene = scene(check_often);
+        for id in scene.world.setup.nodes().into_iter().rev() {
+            scene.world.kill(id);
+            let offset_ms = &scene.world.machine(id).wall_offset_ms;
+            offset_ms.store(3 * RETENTION_MS, Ordering::Relaxed);
+        }
+        set_clock(
+            &mut scene,
+            3 * RETENTION_MS + [ERROR_MS, -ERROR_MS][seed as usize],
+        );
+        scene.recover();
+        scene.await_leader(A);
+        scene.world.complete("the retention is set", async |mut client| {
+            let (topic, retention) = (ConfigResource::topic(TOPIC.name), RETENTION_MS.to_string());
+            let configs = [("retention.ms", retention.as_str())];
+            client.alter_configs_until_set(&topic, &configs).await;
+        });
+        scene.world.run_until("the record has expired", |world| {
+            let log = world.invariants.borrow().partitions[&TOPIC.partition(0)].log(B);
+            log.is_some_and(|log| log.log_start_offset() == 1)
+        });
+        assert_eq!(scene.partition().leader, A);
+    });
+    (0..2).for_each(|seed| simulation.expect_success(seed));
 }

@@ -21,6 +21,7 @@
 //! the simulation finds no races between threads. On a slow disk, the time of a turn's syncs passes after it.
 //! A sync in work that partitions share fails the run (`threads::allowing_syncs`).
 
+mod backfill_test;
 mod bucket;
 mod clocks_test;
 mod default_replication_test;
@@ -39,6 +40,7 @@ mod one_fault;
 mod process;
 mod registry;
 mod replaced_brokers_test;
+mod restored_disks_test;
 mod rolls_test;
 mod scenarios_test;
 mod self_healing;

@@ -422,7 +422,10 @@ fn busy_cleaner_leaves_a_changed_policy_to_its_regular_check() {
 
 #[test]
 fn cleaner_leaves_a_changed_retention_to_the_regular_check() {
-    let Fixture { manager, log, .. } = fixture_at(NOW + 60_000, &[]);
+    let Fixture {
+        disk, manager, log, ..
+    } = fixture_at(NOW + 60_000, &[]);
+    disk.set_now_ms(NOW);
     let manager = Arc::new(manager);
     fill(&log, 1);
     log.update_config(compacted(&[BOTH, ("retention.ms", "1")]));

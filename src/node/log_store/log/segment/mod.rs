@@ -87,6 +87,8 @@ struct SegmentState {
     max_timestamp: Option<TimestampOffset>,
     /// The size at which `ends_misdated` has last read the segment, and the timestamp that it found.
     last_batch_timestamp: Option<(u64, i64)>,
+    /// A time of the file that lay in the future, and when that was noticed.
+    dated_ahead: Option<(i64, MonotonicMs)>,
     /// The segment's size when `check_idle` was last called.
     size_at_idle_check: Option<u64>,
     /// The stretches in which batches were found to be corrupt or missing.

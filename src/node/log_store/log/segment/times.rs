@@ -1,4 +1,4 @@
-//! A segment's timestamps: the first one, the largest one, and the search for a record by time.
+//! A segment's timestamps: the first one, the largest one, its last append, and the search by time.
 //!
 //! Kafka trusts a time index whatever it holds. Here an entry is used only if its batch has that timestamp,
 //! because a wrong entry could make retention delete a young segment. The inventory shows if the index
@@ -12,6 +12,7 @@ use super::batch_scanner::{PlacedBatch, ScanError, unless_damaged};
 use super::damage::{DamagedRange, Extent};
 use super::time_index::TimestampOffset;
 use crate::TimestampAndOffset;
+use kavka_io::clock::Clock;
 use kavka_record::effort::Allowance;
 use kavka_record::{BatchHeader, RECORD_BATCH_OVERHEAD, RecordError};
 
@@ -108,6 +109,25 @@ impl LogSegment {
             true => Ok(largest.max(self.modified_ms()?)),
             false => Ok(largest),
         }
+    }
+
+    /// The time of the file. A clock that was ahead may have set that, and must not hold up retention for as
+    /// long as it was ahead. So a time in the future counts as the moment at which it was first noticed.
+    pub(crate) fn last_append_ms(&self, clock: &dyn Clock) -> io::Result<i64> {
+        let modified_ms = self.modified_ms()?;
+        let (agreed_ms, monotonic_ms) = (clock.agreed_ms(), clock.monotonic_ms());
+        let mut state = self.state.lock();
+        let noticed = state.dated_ahead.filter(|(ms, _)| *ms == modified_ms);
+        state.dated_ahead = noticed.or((modified_ms > agreed_ms).then_some((modified_ms, monotonic_ms)));
+        Ok(match state.dated_ahead {
+            Some((_, noticed_ms)) => agreed_ms - (monotonic_ms - noticed_ms),
+            None => modified_ms,
+        })
+    }
+
+    /// True if `last_append_ms` has found the file's time in the future.
+    pub(crate) fn is_dated_ahead(&self) -> bool {
+        self.state.lock().dated_ahead.is_some()
     }
 
     /// Damage may hide the largest timestamp, and may be why the time index contradicts the batches. The

@@ -8,6 +8,7 @@
 //! keeps a truncation from creating files of the same names meanwhile, and is released after every few
 //! segments.
 
+mod backfill;
 mod room;
 
 use std::sync::Arc;
@@ -129,6 +130,7 @@ impl UnifiedLog {
         if let Some(policy) = self.tier_policy() {
             self.roll_for_local_retention(policy, now_ms)?;
         }
+        self.roll_lasting_backfill(now_ms)?;
         self.warn_of_future_timestamp()?;
         Ok(deleted)
     }
@@ -343,11 +345,13 @@ impl UnifiedLog {
             return Ok(false);
         }
         // A follower leaves it to its leader to judge the age of records that are still in the log.
-        if self.is_follower() && end_offset > self.log_start_offset() {
+        let is_readable = end_offset > self.log_start_offset();
+        if self.is_follower() && is_readable {
             return Ok(false);
         }
         // The age comes last, because it may read the disk.
-        Ok(self.age_ms(segments, retention.ms, now_ms)? > retention.ms)
+        let is_old = self.age_ms(segments, retention.ms, now_ms)? > retention.ms;
+        Ok(is_old && !(is_readable && self.is_spared(segments, retention, now_ms)?))
     }
 
     /// The age of the first of these segments. If its file is lost, it counts as old as its successor.

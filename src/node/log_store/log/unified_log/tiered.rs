@@ -36,6 +36,7 @@ pub struct LocalSegment {
     pub offsets: Range<i64>,
     pub size_bytes: u64,
     pub largest_timestamp_ms: i64,
+    pub last_append_ms: i64,
 }
 
 /// A log at one moment.
@@ -105,10 +106,13 @@ impl UnifiedLog {
                 .map_or(log_end_offset, |next| next.base_offset());
             // The age of a segment whose file is lost is not known, so it does not expire.
             let largest = self.unless_lost(segment, segment.newest_record_ms(retention_ms))?;
+            let last_append =
+                self.unless_lost(segment, segment.last_append_ms(&*self.files.context.clock))?;
             outline.segments.push(LocalSegment {
                 offsets: segment.base_offset()..end.max(segment.base_offset()),
                 size_bytes: segment.size(),
                 largest_timestamp_ms: largest.unwrap_or(i64::MAX),
+                last_append_ms: last_append.unwrap_or(i64::MAX),
             });
         }
         Ok(outline)

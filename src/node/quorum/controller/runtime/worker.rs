@@ -22,6 +22,7 @@ use crate::partitions::waiting_partitions::WaitWarnings;
 use crate::state::{
     ControllerEffect, ControllerResult, ControllerState, ControllerStateConfig, Inputs, MAX_RECORDS_PER_BATCH,
 };
+use crate::topic_admin::default_minimum;
 use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::recent_syncs::RecentSyncs;
 use kavka_metadata::lifecycle::log_report::LogReport;
@@ -124,7 +125,7 @@ enum PeriodicTask {
     /// Takes leaderships from the brokers in maintenance, and gives them back afterwards.
     Maintenance,
     RemoveExpiredTokens,
-    /// Sets the `min.insync.replicas` of the topics that were created with too few replicas in sync for it.
+    /// Gives topics the default `min.insync.replicas` where it is due, and takes it where it has ended.
     SetDueMinimums,
     /// Warns of the partitions that stay without a leader because they wait for a replica. Before that, it
     /// forgets the outdated reports about the replicas' logs.
@@ -462,6 +463,7 @@ impl ControllerWorker {
             return;
         };
         let (outcome, respond) = outcome.split();
+        let may_end_defaults = default_minimum::may_be_ended_by(&outcome.records);
         match self.write(outcome) {
             Ok(()) if self.state.has_uncommitted_records() => {
                 self.deferred.push_back((self.state.latest_offset(), respond))
@@ -471,6 +473,19 @@ impl ControllerWorker {
         }
         // The request may have raised metadata.version to a level with controller registrations.
         self.register_self();
+        if may_end_defaults {
+            self.set_due_minimums();
+        }
+    }
+
+    /// If an append is refused, the next regular round goes on.
+    fn set_due_minimums(&mut self) {
+        loop {
+            let records = self.state.due_minimums();
+            if records.is_empty() || self.write(ControllerResult::atomic(records, ())).is_err() {
+                return;
+            }
+        }
     }
 
     /// The log can be ahead of the state, because raft also writes control records of its own. The state
@@ -609,7 +624,10 @@ impl ControllerWorker {
                 .state
                 .expired_token_removals(self.clock.expiry_ms())
                 .collect(),
-            PeriodicTask::SetDueMinimums => self.state.due_minimums(),
+            PeriodicTask::SetDueMinimums => {
+                self.set_due_minimums();
+                return interval_ms;
+            }
             PeriodicTask::WarnOfWaits => {
                 self.state.forget_outdated_log_reports();
                 if let Some(warning) = self.wait_warnings.next(now_ms, &self.state) {

@@ -203,7 +203,7 @@ fn harm_between(before: &LogConfig, after: &LogConfig) -> Option<String> {
     let is_stamped_by_broker = [before, after].map(|log| log.message_timestamp_type == "LogAppendTime");
     if is_stamped_by_broker == [true, false] && retention(after, after.retention_ms).is_some() {
         return Some(
-            "get message.timestamp.type=CreateTime, with which old timestamps expire at once".to_owned(),
+            "get message.timestamp.type=CreateTime, with which old timestamps expire early".to_owned(),
         );
     }
     LIMITS

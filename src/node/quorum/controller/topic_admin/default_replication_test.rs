@@ -1,15 +1,11 @@
-use std::collections::BTreeMap;
-
 use super::*;
-use crate::settings::configs::{
-    AlterOperation, ConfigAlteration, RequestRoute, ResourceAlteration, ResourceChanges,
-};
+use crate::settings::configs::AlterOperation;
 use crate::test_support::*;
 use kavka_protocol::messages::create_topics_request::CreatableTopic;
 use kavka_protocol::private_tags::FILE_SUMMARY_TAG;
 
 /// A new cluster with ELR, which stores its controller's minimum.
-fn cluster(brokers: i32, file: &[(&str, &str)]) -> Fixture {
+pub(in crate::topic_admin) fn cluster(brokers: i32, file: &[(&str, &str)]) -> Fixture {
     let mut fixture = Fixture::new(file);
     fixture.write(&Vec::from_iter(fixture.state.store_own_minimum()));
     for id in 1..=brokers {
@@ -23,16 +19,18 @@ fn minimum(fixture: &Fixture, name: &str) -> Option<usize> {
     overrides.get(MIN_INSYNC_REPLICAS).map(|it| it.parse().unwrap())
 }
 
-/// The replication factor and the own minimum that the topic gets.
+/// The replication factor and the stored minimum that the topic gets.
 fn create(fixture: &mut Fixture, topic: CreatableTopic) -> (i16, Option<usize>) {
+    let has_own = !topic.configs.is_empty();
     let (_, response) = fixture.create(&create_request(vec![topic])).unwrap();
     let result = &response.topics[0];
     assert_eq!(result.error_message, None);
-    let own = minimum(fixture, &result.name);
+    let stored = minimum(fixture, &result.name);
     let mut configs = result.configs.iter().flatten();
     let described = configs.find(|it| &*it.name == MIN_INSYNC_REPLICAS).unwrap();
-    assert_eq!(described.config_source == 1, own.is_some());
-    (result.replication_factor, own)
+    assert_eq!(described.config_source == 1, has_own);
+    assert!(stored.is_none_or(|it| described.value == Some(text(&it.to_string()))));
+    (result.replication_factor, stored)
 }
 
 fn create_plain(fixture: &mut Fixture) -> (i16, Option<usize>) {
@@ -40,25 +38,12 @@ fn create_plain(fixture: &mut Fixture) -> (i16, Option<usize>) {
     create(fixture, topic(&name, 4, -1))
 }
 
-fn alter(fixture: &mut Fixture, resource: ConfigResource, changes: ResourceChanges) {
-    let alterations = [ResourceAlteration { resource, changes }];
-    let (_, results) = fixture
-        .run(|state, _, _| state.alter_configs(RequestRoute::Direct, &alterations, false))
-        .unwrap();
-    assert_eq!(results, [Ok(())]);
-}
-
 fn set_minimum(fixture: &mut Fixture, resource: ConfigResource, value: &str) {
-    let change = ConfigAlteration {
-        tagged_fields: Default::default(),
-        name: MIN_INSYNC_REPLICAS.to_owned(),
-        operation: AlterOperation::Set,
-        value: Some(value.to_owned()),
-    };
-    alter(fixture, resource, ResourceChanges::Incremental(vec![change]));
+    let change = (MIN_INSYNC_REPLICAS, AlterOperation::Set, value);
+    fixture.alter(alteration(resource, &[change])).unwrap();
 }
 
-fn send_summary(fixture: &mut Fixture, id: i32, summary: &'static str) -> usize {
+pub(in crate::topic_admin) fn send_summary(fixture: &mut Fixture, id: i32, summary: &'static str) -> usize {
     let mut request = fixture.heartbeat_request(id);
     request
         .unknown_tagged_fields
@@ -160,7 +145,7 @@ fn minimum_waits_until_the_topic_can_meet_it() {
         ["t", "chosen"].map(|name| minimum(fixture, name)),
         [Some(2), Some(1)]
     );
-    assert!(notes::all(fixture.state.image()).is_empty());
+    assert!(fixture.state.due_minimums().is_empty());
 }
 
 #[test]
@@ -191,19 +176,4 @@ fn racks_that_are_down_leave_each_partition_two_replicas_in_sync() {
 fn minimums_do_not_count_against_the_size_of_a_request() {
     let fixture = &mut cluster(3, &[]);
     assert_eq!(create(fixture, topic("large", 9_999, -1)), (3, Some(2)));
-}
-
-#[test]
-fn request_that_replaces_all_configs_keeps_the_minimum_that_nobody_has_chosen() {
-    let fixture = &mut cluster(3, &[]);
-    create(fixture, topic("t", 1, -1));
-    for expected in [Some(2), None] {
-        alter(
-            fixture,
-            ConfigResource::topic("t"),
-            ResourceChanges::Complete(BTreeMap::new()),
-        );
-        assert_eq!(minimum(fixture, "t"), expected);
-        set_minimum(fixture, ConfigResource::broker_default(), "1");
-    }
 }

@@ -225,7 +225,8 @@ impl Copier {
             may_have_aborts: !copy.indexes.transactions.is_empty(),
             custom_metadata: None,
             broker_id: tiering.parts.node_id,
-            began_ms: tiering.parts.clock.now_ms(),
+            // Retention spares the segment from then on, so a clock that is ahead must not set this.
+            began_ms: tiering.parts.clock.agreed_ms(),
             state: SegmentState::CopyStarted,
         }))
     }

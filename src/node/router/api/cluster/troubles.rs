@@ -22,6 +22,7 @@ use kavka_config::topic_guards::covers;
 use kavka_config::value::split_list;
 use kavka_controller::settings::protection::protected_topics;
 use kavka_controller::settings::topic_rules::RuleCheck;
+use kavka_controller::topic_admin::topic_notes::left_with_two_replicas;
 use kavka_log::label_of;
 use kavka_metadata::{MetadataImage, notes};
 use kavka_protocol::internal_topics::{TRANSACTION_STATE_TOPIC, is_internal};
@@ -56,14 +57,15 @@ pub(crate) async fn broker_report(context: &RequestContext) -> Option<NodeReport
     let image = broker.metadata.image();
     let own = image.cluster.broker(broker.node_id);
     for endpoint in own.iter().flat_map(|own| &own.listeners) {
+        let listener = (
+            endpoint.name.to_string(),
+            endpoint.host.to_string(),
+            endpoint.port,
+        );
         if *endpoint.name != *report.listener && broker.listener_use.is_only_asked(&endpoint.name) {
-            let unused = (
-                endpoint.name.to_string(),
-                endpoint.host.to_string(),
-                endpoint.port,
-            );
-            report.unused_listeners.push(unused);
+            report.unused_listeners.push(listener.clone());
         }
+        report.listeners.push(listener);
     }
     let topic = image.topics.by_name(TRANSACTION_STATE_TOPIC);
     report.transaction_partitions = topic.map_or(0, |topic| topic.partitions.len());
@@ -262,6 +264,7 @@ pub fn known_at_once(broker: &Broker) -> TroubleList {
         broker.replica_manager.add_troubles(&mut list);
         add_listener_troubles(&mut list, &image, &config.inter_broker_listener_name);
         add_unreachable_min_isrs(&mut list, broker.node_id, &image);
+        add_topics_with_two_replicas(&mut list, broker.node_id, &image);
         add_uncreated_internal_topics(&mut list, broker, &image);
         add_throttles(&mut list, broker.node_id, &image);
         add_stale_cordons(&mut list, broker, &image);
@@ -307,6 +310,19 @@ fn add_unreachable_min_isrs(list: &mut TroubleList, node_id: i32, image: &Metada
                     replicas,
                 },
             );
+        }
+    }
+}
+
+fn add_topics_with_two_replicas(list: &mut TroubleList, node_id: i32, image: &MetadataImage) {
+    for topic in left_with_two_replicas(image).filter(|_| image.cluster.brokers.len() > 2) {
+        if topic
+            .partitions
+            .get(&0)
+            .is_some_and(|first| first.leader == node_id)
+        {
+            let topic = topic.name.to_string();
+            list.add(None, TroubleKind::TwoReplicas { topic });
         }
     }
 }

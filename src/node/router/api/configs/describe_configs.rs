@@ -10,7 +10,7 @@ use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_concepts::{ConfigResource, ConfigResourceType, topic_name};
 use kavka_config::describe::{self, ConfigSource, ConfigSynonym, DescribedConfig};
 use kavka_config::{ConfigError, KafkaConfig, client_metrics_config, documentation};
-use kavka_controller::topic_admin::tier_metadata;
+use kavka_controller::topic_admin::{default_minimum, tier_metadata};
 use kavka_metadata::MetadataImage;
 use kavka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kavka_protocol::messages::describe_configs_response::{
@@ -102,6 +102,7 @@ fn describe(
             let mut configs =
                 describe::some_topic_configs(config, &overrides, is_wanted).map_err(invalid_config)?;
             tier_metadata::hide_ignored_default(name, &mut configs);
+            default_minimum::describe(image, config, name, &mut configs);
             Ok(configs)
         }
         ConfigResourceType::Broker if name.is_empty() => Ok(describe::default_broker_configs(config)),

@@ -6,10 +6,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::super::log_files::StoredBatch;
+use super::super::process::WALL_CLOCK_START_MS;
 use super::super::setup::TIERED_RETENTION_BYTES;
 use super::super::workloads::producers::PLAIN;
 use super::super::world::World;
 use super::{Invariants, PartitionInvariants};
+use crate::isolation::now_ms;
 use kavka_concepts::ids::uuid_text;
 use kavka_log::UnifiedLog;
 use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
@@ -66,13 +68,18 @@ impl PartitionInvariants {
         }
         let kept = self.committed.batches.range(start..);
         let kept_bytes: usize = kept.map(|(_, committed)| committed.batch.bytes.len()).sum();
-        // Among the tiered topics, only that of the plain producers is ever given a retention.
+        // Among the tiered topics, only that of the plain producers is ever given a retention by size.
         let has_retention = *name.topic == *PLAIN.name && log.config().retention_bytes >= 0;
         let is_by_retention = has_retention && kept_bytes + RETENTION_SLACK_BYTES >= TIERED_RETENTION_BYTES;
+        let mut deleted = self.committed.batches.range(self.deleted_below..start);
+        let (retention_ms, wall_ms) = (log.config().retention_ms, WALL_CLOCK_START_MS + now_ms());
+        let is_by_age = retention_ms >= 0
+            && start <= self.committed.end_offset
+            && deleted.all(|(_, it)| wall_ms - it.batch.header.max_timestamp >= retention_ms);
         let is_by_switching_off = start <= self.disks.given_up_below;
         // After a loss of committed records, offsets are used again and the start cannot be judged.
         assert!(
-            self.committed.has_lost || is_by_switching_off || is_by_retention,
+            self.committed.has_lost || is_by_switching_off || is_by_retention || is_by_age,
             "broker {id} starts {name} at {start}, not {}, which leaves {kept_bytes} bytes",
             self.deleted_below
         );

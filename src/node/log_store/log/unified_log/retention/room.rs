@@ -4,8 +4,10 @@
 //! segment with those records, and no follower can copy them until it has deleted that same segment. So the
 //! leader gives up the committed part of it, and a follower then empties its log and copies only the rest.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::segment::LogSegment;
 use crate::unified_log::roll::RollSnapshot;
 use crate::{LogError, ReserveUse, Retention, UnifiedLog};
 
@@ -38,13 +40,17 @@ impl UnifiedLog {
             return false;
         }
         let (segments, retention) = (self.segments(), self.setting(Retention::of));
-        let now_ms = self.files.context.clock.expiry_ms();
+        let clock = &*self.files.context.clock;
+        let now_ms = clock.expiry_ms();
         let mut filled = segments.iter().filter(|segment| segment.size() > 0);
         let is_old = |newest_ms: i64| (0..now_ms.saturating_sub(newest_ms)).contains(&retention.ms);
+        let is_expired = |segment: &Arc<LogSegment>| {
+            segment.newest_record_ms(retention.ms).is_ok_and(is_old)
+                && (segment.last_append_ms(clock)).is_ok_and(|ms| !retention.spares(ms, now_ms))
+        };
         segments[0].base_offset() < self.log_start_offset()
             && self.log_start_offset() < self.log_end_offset()
-            && (retention.bytes == 0
-                || filled.all(|segment| segment.newest_record_ms(retention.ms).is_ok_and(is_old)))
+            && (retention.bytes == 0 || filled.all(is_expired))
     }
 
     /// How much is left of the reserve, while this log's directory lives on it.
