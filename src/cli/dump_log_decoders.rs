@@ -152,7 +152,9 @@ fn coordinator(record: &Record, module: &str, topic: &str) -> DecodedRecord {
     let decoded = || -> Result<DecodedRecord, DecodeError> {
         let mut reader = FieldReader { rest: key };
         let record_type = reader.i16()?;
-        let Some(schema) = record_json::by_key("coordinator-key", module, record_type) else {
+        let schema = record_json::by_key("coordinator-key", module, record_type);
+        // Kafka's tool does not know this record of kavka.
+        let Some(schema) = schema.filter(|it| it.name != "SubscriptionNoteKey") else {
             return Ok(DecodedRecord::failure(format!(
                 "Unknown record type {record_type} at offset {}, skipping.",
                 record.offset

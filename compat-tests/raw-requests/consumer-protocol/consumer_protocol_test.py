@@ -16,7 +16,7 @@ import time
 
 import servers
 from results import check, expect, finish
-from wire import Connection
+from wire import Connection, batch
 
 PROPERTIES = """\
 group.consumer.assignors=range,uniform
@@ -45,6 +45,11 @@ class Broker:
         topic, = answer["topics"]
         expect(topic["errorCode"], 0, f"creating {name} on {self.kind}")
         self.names[topic["topicId"]], self.ids[name] = name, topic["topicId"]
+
+    def produce(self, name, partition):
+        data = [{"name": name, "partitionData": [{"index": partition, "records": batch(["x"])}]}]
+        answer = self.connection.ask("Produce", 9, transactionalId=None, acks=-1, timeoutMs=30000, topicData=data)
+        return answer["responses"][0]["partitionResponses"][0]["errorCode"] == 0
 
     def delete_topic(self, name):
         self.connection.ask("DeleteTopics", 6, timeoutMs=30000, topics=[{"name": name}])
@@ -561,6 +566,10 @@ def run(session, *parts):
                 broker.create_topic(name, partitions)
             broker.find_coordinator("g")
             deadline = time.monotonic() + 60
+            # On a partition that is empty when a group subscribes, only kavka returns an offset.
+            while not (broker.produce("t12", 0) and broker.produce("t12", 1)):
+                time.sleep(0.2)
+                assert time.monotonic() < deadline, f"{broker.kind} takes no records"
             while broker.heartbeat("warm", "w", 0, rebalance=1000, names=["t12"], owned={})["error"] != 0:
                 time.sleep(0.2)
                 assert time.monotonic() < deadline, f"{broker.kind} does not serve the consumer protocol"

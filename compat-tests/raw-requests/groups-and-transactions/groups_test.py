@@ -524,6 +524,11 @@ def run_on(properties, sections):
     with servers.Server(KIND, extra_properties=properties) as server:
         node = Node(server)
         create_topics(node, list(TOPICS))
+        # On a partition that is empty when a group subscribes, only kavka returns an offset.
+        for topic in TOPICS:
+            data = [{"name": topic, "partitionData": [{"index": 0, "records": wire.batch(["x"])}]}]
+            node.until("a record", lambda: node.ask("Produce", 9, transactionalId=None, acks=-1, timeoutMs=10000, topicData=data)
+                       ["responses"][0]["partitionResponses"][0]["errorCode"] == 0)
         for number in range(20):
             group = f"warm-{number}"
             node.until("the coordinators", lambda: node.ask("FindCoordinator", 3, key=group, keyType=0)["errorCode"] == 0)

@@ -350,6 +350,8 @@ def live_group():
 
             def show(*arguments):
                 text = re.sub(r"client-(\d)-[0-9a-f-]{36}", r"client-\1-<uuid>", run(GROUPS, *arguments))
+                # Only kavka shows an offset and a lag on the partitions that were empty when the group subscribed.
+                text = re.sub(rf"({topic} +[12] +(?:- +)?)0( +0 +)0 ", r"\1-\2- ", text)
                 printed.append(" ".join(["#", *arguments]) + "\n" + sorted_lines(text))
 
             def is_committed():

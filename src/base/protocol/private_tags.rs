@@ -33,14 +33,23 @@ pub const CLOCK_TAG: i32 = 27_497;
 /// partitions: the replicas that it must have, or be moving to. In a config of IncrementalAlterConfigs: the
 /// value that it must have.
 pub const CONDITION_TAG: i32 = 27_498;
+/// In UnregisterBroker and RemoveRaftVoter: an empty field, which says that the node is being retired. In the
+/// response to UnregisterBroker: that the controller will remember this.
+pub const RETIRE_TAG: i32 = 27_560;
+/// In UnregisterBroker: the id of a retired node that is admitted again. The request itself names the broker
+/// -1, so that a controller which skips this field unregisters nobody.
+pub const ADMIT_TAG: i32 = 27_561;
 /// In Vote: an empty field, by which a candidate says that it has saved the last copy of the metadata.
 pub const LAST_COPY_TAG: i32 = 27_500;
 /// In a partition of OffsetFetch: what the offset was about a minute ago, and since when.
 pub const EARLIER_OFFSET_TAG: i32 = 27_510;
-/// In the record of a committed offset: how many partitions of its topic the group knew.
+/// In ListGroups: topics with commas between them. A group without members is listed only if it has offsets
+/// on one of them.
+pub const GROUPS_OF_TOPICS_TAG: i32 = 27_541;
+/// In the record of a committed offset: how many partitions its topic had at the group's first commit.
 pub const PARTITION_COUNT_TAG: i32 = 27_520;
-/// In the record of a committed offset: an empty field, which says that the coordinator has written it for a
-/// group that had committed nothing.
+/// In the record of a committed offset: an empty field, which says that a coordinator of an earlier release
+/// has written it for a group that had committed nothing.
 pub const PROVISIONAL_TAG: i32 = 27_521;
 /// In BrokerHeartbeat: the defaults of topics that the broker's file sets.
 pub const FILE_SUMMARY_TAG: i32 = 27_520;

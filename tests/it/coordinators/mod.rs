@@ -5,4 +5,5 @@ pub mod groups;
 mod in_a_cluster;
 pub mod offsets;
 mod share_groups;
+mod starts;
 mod streams_groups;

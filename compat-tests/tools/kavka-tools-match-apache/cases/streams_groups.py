@@ -124,9 +124,11 @@ def with_members(it: Comparison) -> None:
     it.same(f"{TOOL} --delete-offsets --group st-live --input-topic st-in")
     running = "streams-application-reset @B --application-id st-live --dry-run"
     assert b"still active" in it.differs(running, "streams protocol")[1].stderr
-    assert raw.has_topic(it, shuffled) and raw.committed(it, "st-live") == [("st-live", "st-in", 0, 4)]
+    # The partitions that were empty when the group subscribed have the offset 0 on kavka, and none on Kafka.
+    committed = [each for each in raw.committed(it, "st-live") if each[-1] > 0]
+    assert raw.has_topic(it, shuffled) and committed == [("st-live", "st-in", 0, 4)]
     aged = it.json(f"{TOOL} --describe --group st-live --lag-seconds")["groups"][0]["offsets"]
-    assert [row["current_offset"] for row in aged if row["lag_seconds"] is not None] == [4], aged
+    assert [row["current_offset"] for row in aged if row["lag_seconds"]] == [4], aged
     rows = it.json(f"{TOOL} --describe --group st-live")["groups"][0]["offsets"]
     assert sorted(row["lag"] for row in rows) == [0, 0, 0, 2, 3], rows
     topology = it.json(f"{TOOL} --describe --group st-live --topology")["groups"][0]["topology"]

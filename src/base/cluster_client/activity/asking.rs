@@ -35,7 +35,11 @@ impl Cluster {
     pub async fn usage_of(&self, topics: &[&str]) -> ClusterResult<Usage> {
         let mut question = ClientsQuestion::default();
         question.topics.extend(topics.iter().map(|it| (*it).to_owned()));
-        self.usage(question).await
+        let mut usage = self.usage(question).await?;
+        usage
+            .asked_topics
+            .extend(topics.iter().map(|it| (*it).to_owned()));
+        Ok(usage)
     }
 
     /// The bytes that clients have written and read since the start of each broker.

@@ -26,7 +26,7 @@ impl Cluster {
     }
 
     async fn add_ties(&self, usage: &mut Usage) -> ClusterResult<()> {
-        let (mut listed, failures) = self.list_reachable_groups().await?;
+        let (mut listed, failures) = self.reachable_groups_for(&usage.asked_topics).await?;
         for (id, error) in failures {
             if usage.coverage.nodes.contains(&id) {
                 usage.note_unread_groups(&error);

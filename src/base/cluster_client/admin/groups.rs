@@ -33,11 +33,13 @@ use kavka_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest,
     OffsetFetchResponse,
 };
+use kavka_protocol::private_tags::GROUPS_OF_TOPICS_TAG;
 
 const ANY_VERSION: i16 = i16::MAX;
 /// Later versions of OffsetFetch and OffsetCommit name topics by their ids.
 const LAST_VERSION_WITH_TOPIC_NAMES: i16 = 9;
 const FIRST_VERSION_WITH_REQUIRE_STABLE: i16 = 7;
+const FIRST_LIST_GROUPS_WITH_TAGS: i16 = 3;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedGroup {
@@ -65,15 +67,27 @@ impl Cluster {
     /// The groups of all brokers, each once, in the order of the responses.
     pub async fn list_groups(&self) -> ClusterResult<Vec<ListedGroup>> {
         let brokers = self.nodes().await?;
-        let lists = try_join_all(brokers.iter().map(|broker| self.groups_of(broker.id))).await?;
+        let lists = try_join_all(brokers.iter().map(|broker| self.groups_of(broker.id, &[]))).await?;
         Ok(each_once(lists))
     }
 
     /// Like [`Self::list_groups`], but without retries. It also returns the error of each broker that failed.
     pub fn list_reachable_groups(&self) -> BoxFuture<'_, ClusterResult<(Vec<ListedGroup>, ErrorsByBroker)>> {
+        self.reachable_groups_for(&[])
+    }
+
+    /// If topics are named, kavka's brokers leave out groups that have neither members nor offsets on them.
+    pub(crate) fn reachable_groups_for<'a>(
+        &'a self,
+        topics: &'a [String],
+    ) -> BoxFuture<'a, ClusterResult<(Vec<ListedGroup>, ErrorsByBroker)>> {
         Box::pin(async move {
             let brokers = self.nodes().await?;
-            let ask = async |broker: &Node| self.only_at(broker.address.clone()).groups_of(broker.id).await;
+            let ask = async |broker: &Node| {
+                self.only_at(broker.address.clone())
+                    .groups_of(broker.id, topics)
+                    .await
+            };
             let answers = join_all(brokers.iter().map(ask)).await;
             let (mut lists, mut failures) = (Vec::new(), BTreeMap::new());
             for (broker, answer) in brokers.iter().zip(answers) {
@@ -88,7 +102,7 @@ impl Cluster {
         })
     }
 
-    async fn groups_of(&self, broker: i32) -> ClusterResult<Vec<ListedGroup>> {
+    async fn groups_of(&self, broker: i32, topics: &[String]) -> ClusterResult<Vec<ListedGroup>> {
         let read = |response: ListGroupsResponse| {
             check(response.error_code, None)?;
             let groups = response.groups.iter().map(|group| ListedGroup {
@@ -99,8 +113,16 @@ impl Cluster {
             });
             Ok(groups.collect())
         };
-        self.call(Route::Node(broker), |_| ListGroupsRequest::default(), read)
-            .await
+        let request = |version| {
+            let mut request = ListGroupsRequest::default();
+            if !topics.is_empty() && version >= FIRST_LIST_GROUPS_WITH_TAGS {
+                request
+                    .unknown_tagged_fields
+                    .insert(GROUPS_OF_TOPICS_TAG, topics.join(",").into());
+            }
+            request
+        };
+        self.call(Route::Node(broker), request, read).await
     }
 
     /// The offsets of these partitions, or of all. Partitions without a commit are left out, and an error of

@@ -3,7 +3,7 @@
 //! The lag of a partition is its high watermark less the group's committed offset. Other leaders are asked
 //! for their high watermarks while the page is made, so a group's lag is whole on its coordinator's page.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -125,8 +125,9 @@ fn topic_lags<'a>(
 
 async fn high_watermarks<'a>(broker: &Broker, commits: &'a [(OffsetKey, i64)]) -> Ends<'a> {
     let mut wanted = Vec::from_iter(commits.iter().map(|(key, _)| (key.topic.as_str(), key.partition)));
-    wanted.sort_unstable();
-    wanted.dedup();
+    // The order stays, so that a slow leader tells of the partitions of live groups first.
+    let mut seen = HashSet::new();
+    wanted.retain(|partition| seen.insert(*partition));
     let (image, mut ends) = (broker.metadata.image(), Ends::new());
     let mut by_leader = BTreeMap::<i32, Vec<_>>::new();
     for (topic, index) in wanted {

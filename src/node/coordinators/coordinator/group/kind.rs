@@ -3,7 +3,7 @@
 //! Committing, fetching, listing, deleting, expiry, replay and timers know a group only through these traits.
 //! `shard/groups.rs` lists the kinds. A kind's own requests are methods of the shard in the kind's folder.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
 use uuid::Uuid;
 
@@ -47,9 +47,14 @@ pub trait GroupKind {
     /// While this is true, the offsets of the topic neither expire nor can be deleted.
     fn is_subscribed_to(&self, topic: &StrBytes) -> bool;
 
-    /// For each assigned topic, how many partitions it had when it was assigned, as far as that is known.
-    fn assigned_partition_counts(&self, _image: &MetadataImage) -> BTreeMap<StrBytes, i32> {
-        BTreeMap::new()
+    /// The topics that its members are known to subscribe to, if it has offsets.
+    fn topics(&self) -> Vec<StrBytes> {
+        Vec::new()
+    }
+
+    /// The patterns of its members that the coordinator resolves.
+    fn patterns(&self) -> Vec<StrBytes> {
+        Vec::new()
     }
 
     /// The records that delete the group, but not its offsets.
@@ -148,18 +153,4 @@ pub(crate) trait ReplayedKind: GroupKind + Sized {
         group_id: &StrBytes,
         member_id: &StrBytes,
     ) -> Result<GroupOutcome<()>, ApiError>;
-}
-
-/// For each topic, the number of partitions up to the last one that is named.
-pub(crate) fn partition_counts(
-    named: impl Iterator<Item = (StrBytes, Option<i32>)>,
-) -> BTreeMap<StrBytes, i32> {
-    let mut counts = BTreeMap::new();
-    for (topic, partition) in named {
-        if let Some(partition @ 0..) = partition {
-            let count = counts.entry(topic).or_insert(0);
-            *count = partition.saturating_add(1).max(*count);
-        }
-    }
-    counts
 }

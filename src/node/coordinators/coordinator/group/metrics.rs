@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::offsets::OffsetKey;
 use super::service::GroupCoordinatorService;
 use super::shard::GroupShard;
 use super::shard::groups::Group;
@@ -18,10 +17,7 @@ use kavka_metrics::Page;
 use kavka_protocol::StrBytes;
 
 /// A shard that hangs on its disk must not hold up the page. Its groups are left out after this long.
-const SHARDS_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// A shard copies this many offsets in one operation, so that its requests do not wait long.
-const OFFSETS_AT_ONCE: usize = 1024;
+pub(super) const SHARDS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Kafka's states of each type of group. No group is ever Dead here, but dashboards ask for that state.
 const STATES: &[(&str, &[&str])] = &[
@@ -177,79 +173,5 @@ impl GroupCoordinatorService {
             }
         }
         (counts, offsets)
-    }
-
-    /// Returns the partition of each shard that answers, with its number of offsets. All are asked at once,
-    /// so that one that hangs does not use up the time of the others.
-    async fn responsive_shards(&self) -> Vec<(i32, usize)> {
-        let asked = self
-            .runtime
-            .partition_ids()
-            .into_iter()
-            .map(|partition| async move {
-                let read = self.runtime.read(partition, |shard, _| shard.offsets.count());
-                match timeout(SHARDS_TIMEOUT, read).await {
-                    Ok(Ok(count)) => Some((partition, count)),
-                    _ => None,
-                }
-            });
-        join_all(asked).await.into_iter().flatten().collect()
-    }
-
-    /// Returns at most `limit` committed offsets, and the number of further ones that are known to exist. It
-    /// blocks like [`Self::collect_metrics`].
-    pub fn committed_offsets(&self, limit: usize) -> (Vec<(OffsetKey, i64)>, usize) {
-        self.executor.block_on(async {
-            let (mut all, mut unread) = (Vec::new(), 0);
-            let responsive = self.responsive_shards().await;
-            let deadline = Instant::now() + SHARDS_TIMEOUT;
-            for (partition, earlier_count) in responsive {
-                let (offsets, latest_count) = self.read_offsets(partition, limit - all.len(), deadline).await;
-                unread += latest_count
-                    .unwrap_or(earlier_count)
-                    .saturating_sub(offsets.len());
-                all.extend(offsets);
-            }
-            (all, unread)
-        })
-    }
-
-    /// Reads at most `limit` offsets of one shard, in slices, until `deadline`. Also returns how many offsets
-    /// the shard had at the last slice, or `None` if no slice was read.
-    async fn read_offsets(
-        &self,
-        partition: i32,
-        limit: usize,
-        deadline: Instant,
-    ) -> (Vec<(OffsetKey, i64)>, Option<usize>) {
-        let mut offsets: Vec<(OffsetKey, i64)> = Vec::new();
-        let mut latest_count = None;
-        loop {
-            let last_key = offsets.last().map(|(key, _)| key.clone());
-            let image = self.metadata.image();
-            let wanted = OFFSETS_AT_ONCE.min(limit - offsets.len());
-            let read = self.runtime.read(partition, move |shard, _| {
-                (
-                    shard.offsets.positions_after(last_key, wanted, &image),
-                    shard.offsets.count(),
-                )
-            });
-            let Ok(Ok((slice, count))) = timeout_at(deadline, read).await else {
-                break;
-            };
-            // Once all are read, the offsets that the shard hides must not count as unread.
-            let has_read_all = slice.len() < wanted;
-            latest_count = Some(if has_read_all {
-                offsets.len() + slice.len()
-            } else {
-                count
-            });
-            let is_last_slice = slice.len() < OFFSETS_AT_ONCE;
-            offsets.extend(slice);
-            if is_last_slice {
-                break;
-            }
-        }
-        (offsets, latest_count)
     }
 }

@@ -13,10 +13,11 @@
 //! | `streams/` | streams groups (KIP-1071): topologies, and the assignment of tasks |
 //! | `assignor/` | the assignors of the consumer protocol |
 //! | `migration/` | groups with members of both protocols, and the conversion in each direction |
-//! | `offsets/` | committing, fetching, deleting and expiring offsets; where new partitions start |
+//! | `offsets/` | committing, fetching, deleting and expiring offsets; where a group starts without one |
 //! | `records` | the records of classic groups and of offsets |
 //! | `subscription_regex` | regular expressions in Kafka's syntax |
 //! | `metrics` | counts the groups by type and state, and names those that keep rebalancing |
+//! | `positions` | copies offsets for the metrics of lag, those of live groups first |
 //! | `config` | the settings |
 //!
 //! A member's *target* is what the assignor has chosen for it. Its assignment moves towards that.
@@ -31,6 +32,7 @@ mod metrics;
 pub mod migration;
 mod offloading;
 mod offsets;
+mod positions;
 mod records;
 mod service;
 mod shard;
@@ -94,6 +96,8 @@ mod fixture_test;
 mod simulation_classic_test;
 #[cfg(test)]
 mod simulation_client_test;
+#[cfg(test)]
+mod simulation_starts_test;
 #[cfg(test)]
 mod simulation_test;
 #[cfg(test)]

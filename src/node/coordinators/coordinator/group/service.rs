@@ -7,10 +7,11 @@
 //! mentions.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
+use tokio::sync::mpsc;
 use uuid::Uuid;
 
 use super::classic::join::{JoiningClient, ParkedJoin};
@@ -18,6 +19,7 @@ use super::classic::session::leave_each;
 use super::config::GroupConfig;
 use super::offloading::AssignorLines;
 use super::offsets::DeletedTopic;
+use super::offsets::starts::{LogStarts, MissingStarts, StartsWork};
 use super::shard::groups::MemberClaim;
 use super::shard::{GroupOutcome, GroupReply, GroupShard};
 use super::share::ShareGroupWork;
@@ -65,7 +67,7 @@ pub struct GroupCoordinatorService {
     pub(super) executor: Handle,
     /// What the service keeps for share groups, outside the shards.
     pub(super) share: ShareGroupWork,
-    log_starts: OnceLock<LeaderOffsets>,
+    pub(super) starts: StartsWork,
 }
 
 impl GroupCoordinatorService {
@@ -91,7 +93,13 @@ impl GroupCoordinatorService {
             loads_at_once: LOADS_AT_ONCE,
         };
         let shard_config = config.clone();
-        let new_shard = move |_, _| GroupShard::new(shard_config.clone());
+        // The channel has at most one entry for each review that is due.
+        let (wake, due_reviews) = mpsc::unbounded_channel();
+        let new_shard = move |_, _| {
+            let mut shard = GroupShard::new(shard_config.clone());
+            shard.reviews.wake = Some(wake.clone());
+            shard
+        };
         let runtime = CoordinatorRuntime::new(
             runtime_config,
             log,
@@ -100,7 +108,7 @@ impl GroupCoordinatorService {
             executor.clone(),
             new_shard,
         );
-        Arc::new(Self {
+        let service = Arc::new(Self {
             clock,
             node_id,
             streams_counters: StreamsCounters::default(),
@@ -115,13 +123,16 @@ impl GroupCoordinatorService {
             share: ShareGroupWork::default(),
             assignor_lines: AssignorLines::default(),
             executor,
-            log_starts: OnceLock::new(),
-        })
+            starts: StartsWork::default(),
+        });
+        service.run_reviews(due_reviews);
+        service
     }
 
-    /// Starts a task that tells each shard the log start offsets for which its expiry waits.
-    pub fn learn_log_starts_from(self: &Arc<Self>, leaders: LeaderOffsets) {
-        self.log_starts.get_or_init(|| leaders);
+    /// Also starts a task that tells each shard the log start offsets for which its expiry waits.
+    pub fn reach_leaders_through(self: &Arc<Self>, log_starts: LeaderOffsets, log_ends: LeaderOffsets) {
+        self.starts.log_starts.get_or_init(|| log_starts);
+        self.starts.log_ends.get_or_init(|| log_ends);
         let interval = Duration::from_millis(self.config.offsets_retention_check_interval_ms.unsigned_abs());
         let weak = Arc::downgrade(self);
         self.runtime.repeat_in_each_partition(interval, move |partition| {
@@ -135,7 +146,7 @@ impl GroupCoordinatorService {
         let wanted = self.runtime.write(partition, |shard, _| {
             Ok(Outcome::of(shard.take_wanted_log_starts()))
         });
-        let (Ok(wanted), Some(leaders)) = (wanted.await, self.log_starts.get()) else {
+        let (Ok(wanted), Some(leaders)) = (wanted.await, self.starts.log_starts.get()) else {
             return;
         };
         let asked = wanted
@@ -344,57 +355,62 @@ impl GroupCoordinatorService {
         request: OffsetFetchRequestGroup,
         require_stable: bool,
     ) -> Result<OffsetFetchResponseGroup, ErrorCode> {
-        let partition = self.partition_for(&request.group_id);
+        let (partition, request) = (self.partition_for(&request.group_id), Arc::new(request));
+        let fetch = |log_starts| self.fetch_once(partition, request.clone(), require_stable, log_starts);
+        let response = self.fetch_with_starts(request.topics.is_none(), fetch).await?;
         if require_stable {
-            return self.fetch_stable_offsets(partition, request).await;
+            // Nothing was written, so only this check shows that no other coordinator has taken over.
+            self.runtime.confirm_leadership(partition).await?;
         }
-        let metadata = self.metadata.clone();
-        let asked_ms = NodeReport::is_asked_in(&request.unknown_tagged_fields).then(|| self.clock.now_ms());
-        let result = self.runtime.read(partition, move |shard, high_watermark| {
-            let mut result = shard.fetch_offsets(&request, Some(high_watermark), &metadata.load());
-            if let (Ok(response), Some(now_ms)) = (&mut result, asked_ms) {
-                shard.add_standstills(response, now_ms);
-            }
-            result
-        });
-        match result.await {
-            Ok(Ok(response)) => Ok(response),
-            Ok(Err(error)) | Err(error) => Err(error.code),
-        }
+        Ok(response)
     }
 
-    /// Reads the latest offsets, not those at the high watermark, and waits until they are committed.
-    async fn fetch_stable_offsets(
+    async fn fetch_once(
         &self,
         partition: i32,
-        request: OffsetFetchRequestGroup,
-    ) -> Result<OffsetFetchResponseGroup, ErrorCode> {
+        request: Arc<OffsetFetchRequestGroup>,
+        require_stable: bool,
+        log_starts: LogStarts,
+    ) -> Result<(OffsetFetchResponseGroup, MissingStarts), ErrorCode> {
         let metadata = self.metadata.clone();
-        // A write without records waits until the state that it has read is committed.
-        let result = self.runtime.write(partition, move |shard, _| {
-            shard
-                .fetch_offsets(&request, None, &metadata.load())
-                .map(Outcome::of)
-        });
-        let response = result.await.map_err(|error| match error.code {
+        let is_report_asked = !require_stable && NodeReport::is_asked_in(&request.unknown_tagged_fields);
+        let asked_ms = is_report_asked.then(|| self.clock.now_ms());
+        let fetch = move |shard: &GroupShard, high_watermark: Option<i64>| {
+            let image = metadata.load();
+            let mut response = shard.fetch_offsets(&request, high_watermark, &image)?;
+            let missing = shard.show_starts(&mut response, request.topics.is_none(), &log_starts, &image);
+            if let Some(now_ms) = asked_ms {
+                shard.add_standstills(&mut response, now_ms);
+            }
+            Ok::<_, ApiError>((response, missing))
+        };
+        if !require_stable {
+            let read = self
+                .runtime
+                .read(partition, move |shard, committed| fetch(shard, Some(committed)));
+            return read.await.flatten().map_err(|error| error.code);
+        }
+        // This reads the latest offsets. A write without records waits until those are committed.
+        let result = self
+            .runtime
+            .write(partition, move |shard, _| fetch(shard, None).map(Outcome::of));
+        result.await.map_err(|error| match error.code {
             // `coordinator_error` would turn these into COORDINATOR_NOT_AVAILABLE, which consumers before 3.9
             // do not expect here.
             ErrorCode::UnknownTopicOrPartition
             | ErrorCode::NotEnoughReplicas
             | ErrorCode::RequestTimedOut => ErrorCode::NotCoordinator,
             code => coordinator_error(code),
-        })?;
-        // Nothing was written, so only this check shows that no other coordinator has taken over.
-        self.runtime.confirm_leadership(partition).await?;
-        Ok(response)
+        })
     }
 
     pub async fn list_groups(
         &self,
         states: Vec<StrBytes>,
         types: Vec<StrBytes>,
+        topics: Option<Arc<[StrBytes]>>,
     ) -> Result<Vec<ListedGroup>, ErrorCode> {
-        let list = move |shard: &GroupShard, _| shard.list_groups(&states, &types);
+        let list = move |shard: &GroupShard, _| shard.list_groups(&states, &types, topics.as_deref());
         self.runtime.read_all(list).await
     }
 
@@ -510,6 +526,7 @@ impl MetadataPublisher for GroupCoordinatorService {
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
         let local_changes = delta.topics_delta().local_changes(self.node_id);
         self.runtime.on_local_changes(&local_changes);
+        self.starts.on_metadata_update(delta, image.offset());
         let topic_changes = TopicChanges::of(delta);
         let topics_changed = !topic_changes.topics.is_empty();
         let configs_changed = !delta.changed_configs().is_empty();

@@ -4,9 +4,10 @@
 //! is upgraded and downgraded under them. One seed, one run.
 //!
 //! Invariants, after every step: no partition is with two members; no two clients that do as they are told
-//! have one; a committed offset is the last one that was acknowledged. In the end, once nothing goes wrong
-//! any more: every client is a member, every partition of a topic that somebody wants is with one who wants
-//! it, the group is of the kind that its members ask for, and the log says the same as memory.
+//! have one; a committed offset is the last one that was acknowledged; the group has the starts that
+//! `simulation_starts_test` expects. In the end, once nothing goes wrong any more: every client is a member,
+//! every partition of a topic that somebody wants is with one who wants it, the group is of the kind that its
+//! members ask for, and the log says the same as memory.
 //!
 //! `KAVKA_SEEDS` chooses the seeds; a failing run names its own.
 
@@ -18,9 +19,10 @@ use super::fixture_test::*;
 use super::offsets::DeletedTopic;
 use super::shard::groups::Group;
 use super::simulation_client_test::{Client, Protocol};
+use super::simulation_starts_test::ExpectedStarts;
 use kavka_protocol::ErrorCode;
 
-const TOPICS: [&str; 3] = ["one", "two", "three"];
+pub(crate) const TOPICS: [&str; 3] = ["one", "two", "three"];
 /// With the topics that they match.
 const REGEXES: [(&str, &[&str]); 3] = [
     ("none", &[]),
@@ -51,13 +53,14 @@ pub(crate) struct Simulation {
     /// Acknowledged commits.
     committed: BTreeMap<(u128, i32), i64>,
     next_offset: i64,
+    pub starts: ExpectedStarts,
 }
 
 impl Simulation {
     fn new(seed: u64, mix: Mix) -> Self {
         let mut config = GroupConfig::default();
         config.consumer_group_migration_policy.downgrade = !seed.is_multiple_of(5);
-        let mut fixture = Fixture::with(config);
+        let mut fixture = Fixture::with(config).reloaded();
         fixture.requires_known_member_id = seed.is_multiple_of(2);
         fixture.supports_skipping_assignment = true;
         let clients = (0..5).map(|number| {
@@ -74,14 +77,21 @@ impl Simulation {
             next_topic: 1,
             committed: BTreeMap::new(),
             next_offset: 1,
+            starts: ExpectedStarts::default(),
         };
         TOPICS.iter().for_each(|name| simulation.create_topic(name));
+        (0..6).for_each(|_| simulation.produce());
+        simulation.follow_starts();
         simulation
     }
 
     fn create_topic(&mut self, name: &'static str) {
         self.fixture.topic(name, self.next_topic, 4);
         self.topics.insert(name, (self.next_topic, 4));
+        let created_at = self.fixture.shard.image.offset();
+        self.starts
+            .created_at
+            .insert(topic_id(self.next_topic), created_at);
         self.next_topic += 1;
     }
 
@@ -156,6 +166,7 @@ impl Simulation {
         request.topics[0].topic_id = topic_id(topic);
         let answer = self.fixture.commit_offsets(&request, true);
         if answer.is_ok() && self.fixture.fail.is_none() {
+            self.starts.has_committed = true;
             self.committed.insert((topic, partition), offset);
         }
     }
@@ -228,11 +239,15 @@ impl Simulation {
             18..20 if self.topics.contains_key(topic) => self.delete_topic(topic),
             18..20 => self.create_topic(topic),
             20..28 if is_up && self.clients[index].protocol == Protocol::Consumer => self.beat(index, true),
-            28..40 if is_up => self.commit(index),
+            28..40 if is_up && !self.seed.is_multiple_of(4) => self.commit(index),
+            40..55 => self.produce(),
             _ => {}
         }
+        self.follow_starts();
         self.everybody_goes_on();
         self.fixture.sleep(1 + self.random.i64(0..800));
+        self.follow_starts();
+        self.check_starts();
         self.check();
     }
 
@@ -252,6 +267,7 @@ impl Simulation {
                 Protocol::Consumer if silent_ms > 5000 || self.random.u8(..4) == 0 => self.beat(index, false),
                 Protocol::Consumer => {}
             }
+            self.follow_starts();
         }
     }
 

@@ -137,7 +137,7 @@ pub struct ClassicGroup {
     /// How many members support each protocol.
     supported_protocols: NameCounts,
     /// `None` if the members are not consumers or a subscription cannot be read.
-    subscribed_topics: Option<HashSet<StrBytes>>,
+    pub(super) subscribed_topics: Option<HashSet<StrBytes>>,
     /// True if a member has joined during the current delay of the initial rebalance.
     pub(crate) new_member_added: bool,
     /// True from an assignment that could not be stored until the next rebalance has paused.

@@ -4,12 +4,13 @@
 //!
 //! A `ClassicOperation` changes one group, and collects the records, timers and replies that follow.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use uuid::Uuid;
 
 use super::group::ClassicGroupState::{CompletingRebalance, Empty, PreparingRebalance, Stable};
-use super::group::{ClassicGroupMember, MemberProtocol};
+use super::group::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, ClassicGroupMember, MemberProtocol};
 use super::{ClassicOperation, join_error, sync_error};
 use crate::group::owned;
 use crate::group::records::GroupRecord;
@@ -17,6 +18,7 @@ use crate::group::shard::groups::Group;
 use crate::group::shard::timers::ClassicTimer;
 use crate::group::shard::{GroupOutcome, GroupReply, GroupShard};
 use crate::runtime::{Effect, OperationContext, Token};
+use kavka_concepts::embedded_protocol::subscribed_topics;
 use kavka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_security::acl::Requester;
@@ -110,10 +112,24 @@ impl GroupShard {
                 self.create_classic_group(context.next_offset, context.now_ms, &group_id);
             }
         }
+        let topics = |metadata| subscribed_topics(metadata).ok().map(BTreeSet::from_iter);
+        let member = self
+            .group::<ClassicGroup>(&group_id)
+            .and_then(|it| it.member(member_id));
+        let before = member.and_then(|it| it.protocols.first().cloned());
         let outcome = self.with_classic(context, &group_id, |classic| classic.join(join));
         let mut outcome = outcome.ok_or(ErrorCode::UnknownServerError)?;
         // This is the result of `ClassicOperation::join`, for which an ordinary refusal is no error.
         outcome.response?;
+        if *join.request.protocol_type == *CONSUMER_PROTOCOL_TYPE
+            && let Some(now) = join.request.protocols.first().and_then(|it| topics(&it.metadata))
+        {
+            self.on_classic_join(
+                &group_id,
+                before.as_ref().and_then(|it| topics(&it.metadata)),
+                &now,
+            );
+        }
         outcome.records.splice(0..0, creation_records);
         Ok(outcome.map(|_| ()))
     }

@@ -2,18 +2,15 @@
 //!
 //! The shard undoes the creation or removal of a group if the records for that cannot be committed.
 
-use std::collections::BTreeMap;
-
 use super::group::ClassicGroup;
 use super::group::ClassicGroupState::{Empty, Stable};
 use super::rebalance::{cancel_rebalance_timers, restart_timers};
 use super::{ClassicOperation, fail_parked_requests};
 use crate::group::config::GroupConfig;
-use crate::group::kind::{Committer, GroupKind, PartitionCheck, partition_counts};
+use crate::group::kind::{Committer, GroupKind, PartitionCheck};
 use crate::group::records::GroupRecord;
 use crate::group::shard::GroupEffect;
 use crate::runtime::OperationContext;
-use kavka_concepts::embedded_protocol;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::{ErrorCode, StrBytes};
 
@@ -42,26 +39,8 @@ impl GroupKind for ClassicGroup {
         ClassicGroup::is_subscribed_to(self, topic)
     }
 
-    fn assigned_partition_counts(&self, _: &MetadataImage) -> BTreeMap<StrBytes, i32> {
-        let mut named = Vec::new();
-        let protocol = self
-            .protocol_name()
-            .filter(|_| self.uses_consumer_group_protocol());
-        for member in self.members().filter(|_| protocol.is_some()) {
-            let assignment = embedded_protocol::assignment(&member.assignment).unwrap_or_default();
-            let assigned = assignment.assigned_partitions.into_iter();
-            named.extend(assigned.map(|it| (it.topic, it.partitions.into_iter().max())));
-            // Between the two rounds of a cooperative rebalance, a partition that moves is only owned.
-            let metadata = protocol.and_then(|it| member.metadata(it)).unwrap_or_default();
-            let subscription = embedded_protocol::subscription(&metadata).unwrap_or_default();
-            let owned = subscription.owned_partitions.into_iter();
-            named.extend(owned.map(|it| (it.topic, it.partitions.into_iter().max())));
-        }
-        partition_counts(
-            named
-                .into_iter()
-                .filter(|(topic, _)| self.is_subscribed_to(topic)),
-        )
+    fn topics(&self) -> Vec<StrBytes> {
+        self.subscribed_topics.iter().flatten().cloned().collect()
     }
 
     fn tombstones(&self) -> Vec<GroupRecord> {

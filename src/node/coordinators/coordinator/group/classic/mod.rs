@@ -48,11 +48,12 @@ impl GroupShard {
         let Group::Classic(group) = self.groups.get_mut(group_id)? else {
             return None;
         };
-        let generation_id = group.generation_id();
+        let (generation_id, was_empty) = (group.generation_id(), group.is_empty());
         let mut classic = ClassicOperation::new(group, &self.config, context);
         let response = operation(&mut classic);
-        if classic.group.generation_id() != generation_id {
-            // A new generation means that a rebalance has taken place.
+        // A new generation means that a rebalance has taken place.
+        let has_rebalanced = classic.group.generation_id() != generation_id;
+        if has_rebalanced {
             self.rebalances
                 .note(classic.group.group_id(), classic.group.len());
             self.rebalances
@@ -60,7 +61,11 @@ impl GroupShard {
         }
         // The operation has changed the group itself, so its records are written but not replayed.
         classic.outcome.replay = false;
-        Some(classic.outcome.map(|()| response))
+        let (outcome, is_empty) = (classic.outcome.map(|()| response), classic.group.is_empty());
+        if has_rebalanced || is_empty != was_empty {
+            self.on_membership_changed(group_id);
+        }
+        Some(outcome)
     }
 }
 

@@ -241,6 +241,15 @@ impl ConsumerOperation<'_> {
         }
         let is_names_changed = updated.subscribed_topic_names != member.subscribed_topic_names;
         let is_regex_changed = member.subscribed_topic_regex != updated.subscribed_topic_regex;
+        if is_names_changed && member.member_epoch > JOIN_GROUP_MEMBER_EPOCH {
+            let added = updated
+                .subscribed_topic_names
+                .difference(&member.subscribed_topic_names);
+            self.reviews.note_added(&group_id, added);
+        }
+        if is_regex_changed {
+            self.reviews.make_due(&group_id);
+        }
         // This is true if the pattern has changed and the topics that it matches are known already. Otherwise
         // a new pattern raises the group epoch later, when its topics have been looked up.
         let has_new_regex_topics = self.update_regexes(member, updated, requester)?;

@@ -1,13 +1,13 @@
 //! A consumer group as the shard sees it. The shard holds the groups of one partition of
 //! `__consumer_offsets`. Pure.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
 use super::group::{ConsumerGroup, GroupChange};
 use super::records;
 use crate::group::classic::group::CONSUMER_PROTOCOL_TYPE;
 use crate::group::config::GroupConfig;
-use crate::group::kind::{Committer, GroupKind, PartitionCheck, ReplayedKind, partition_counts};
+use crate::group::kind::{Committer, GroupKind, PartitionCheck, ReplayedKind};
 use crate::group::membership::Membership;
 use crate::group::records::GroupRecord;
 use crate::group::shard::{GroupEffect, GroupOutcome, GroupShard};
@@ -37,18 +37,12 @@ impl GroupKind for ConsumerGroup {
         self.subscribed_topics().contains_key(topic)
     }
 
-    fn assigned_partition_counts(&self, image: &MetadataImage) -> BTreeMap<StrBytes, i32> {
-        // Until the next assignment, the targets lack the partitions of a member that has left.
-        let is_complete = self.assignment_epoch() == self.group_epoch();
-        let targets = self.targets().values().filter(|_| is_complete);
-        partition_counts(
-            targets
-                .flat_map(|it| it.iter())
-                .filter_map(|(topic_id, partitions)| {
-                    let name = StrBytes::from_string(image.topics.name_of(*topic_id)?.to_string());
-                    Some((name, partitions.last().copied()))
-                }),
-        )
+    fn topics(&self) -> Vec<StrBytes> {
+        self.subscribed_topics().keys().cloned().collect()
+    }
+
+    fn patterns(&self) -> Vec<StrBytes> {
+        self.subscribed_regexes().keys().cloned().collect()
     }
 
     fn tombstones(&self) -> Vec<GroupRecord> {

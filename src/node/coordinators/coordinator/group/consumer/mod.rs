@@ -26,6 +26,7 @@ use super::membership::assignor_slot::AssignorSlot;
 use super::membership::metadata_hash::TopicHashes;
 use super::membership::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
 use super::migration::upgrade::{upgrade, validate_upgrade};
+use super::offsets::starts::Reviews;
 use super::owned;
 use super::records::GroupRecord;
 use super::shard::groups::{Group, wrong_kind};
@@ -44,6 +45,7 @@ pub(crate) struct ConsumerOperation<'a> {
     settings: GroupSettings,
     hashes: &'a mut TopicHashes,
     assignor_slot: &'a mut AssignorSlot,
+    reviews: &'a mut Reviews,
     /// The metadata offset of the latest topic creation. Patterns that were resolved before it are stale.
     new_topics_version: i64,
     now_ms: i64,
@@ -149,6 +151,7 @@ impl GroupShard {
             settings: self.config.of_group(group_id, &self.image),
             hashes: &mut self.topic_hashes,
             assignor_slot: &mut self.assignor_slot,
+            reviews: &mut self.reviews,
             new_topics_version: self.new_topics_version,
             now_ms,
             records: Vec::new(),

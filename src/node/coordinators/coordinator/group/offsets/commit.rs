@@ -5,7 +5,7 @@
 //! filled in both the name and the id of each topic.
 
 use super::OffsetKey;
-use super::new_partitions::note_partition_count;
+use super::starts::note_partition_count;
 use crate::group::kind::{Committer, PartitionCheck};
 use crate::group::owned;
 use crate::group::records::GroupRecord;
@@ -91,7 +91,7 @@ impl GroupShard {
         for topic in &request.topics {
             let mut results = OffsetCommitResponseTopic::default();
             (results.name, results.topic_id) = (topic.name.clone(), topic.topic_id);
-            writer.partition_count = self.known_partition_count(group_id, &topic.name, topic.topic_id);
+            writer.partition_count = self.count_to_note(group_id, &topic.name, topic.topic_id);
             for partition in &topic.partitions {
                 let value = OffsetCommitValue {
                     offset: partition.committed_offset,
@@ -144,7 +144,7 @@ impl GroupShard {
         for topic in &request.topics {
             let mut results = TxnOffsetCommitResponseTopic::default();
             (results.name, results.topic_id) = (topic.name.clone(), topic.topic_id);
-            writer.partition_count = self.known_partition_count(group_id, &topic.name, topic.topic_id);
+            writer.partition_count = self.count_to_note(group_id, &topic.name, topic.topic_id);
             for partition in &topic.partitions {
                 let value = OffsetCommitValue {
                     offset: partition.committed_offset,

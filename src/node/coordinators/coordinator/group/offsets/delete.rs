@@ -1,5 +1,7 @@
 //! Removes offsets for OffsetDelete, and when their topic is deleted. Pure.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::{DeletedTopic, OffsetKey};
 use crate::group::records::GroupRecord;
 use crate::group::shard::{GroupOutcome, GroupShard};
@@ -19,7 +21,7 @@ impl GroupShard {
         let group_id = &request.group_id.0;
         let group = self.groups.get(group_id).ok_or(ErrorCode::GroupIdNotFound)?;
         group.validate_offset_deletion()?;
-        let mut records = Vec::new();
+        let (mut tombstones, mut deleted) = (Vec::new(), BTreeMap::<_, BTreeSet<i32>>::new());
         let mut response = OffsetDeleteResponse::default();
         for topic in &request.topics {
             let error = match group.is_subscribed_to(&topic.name.0) {
@@ -35,12 +37,17 @@ impl GroupShard {
                 );
                 let key = OffsetKey::new(group_id, &topic.name, partition.partition_index);
                 let exists = self.offsets.get(&key).is_some() || self.offsets.is_in_open_transaction(&key);
-                if error == ErrorCode::None && exists {
-                    records.push(GroupRecord::offset_tombstone(&key));
+                if error == ErrorCode::None {
+                    deleted.entry(&topic.name.0).or_default().insert(key.partition);
+                    tombstones.extend(exists.then(|| GroupRecord::offset_tombstone(&key)));
                 }
             }
             response.topics.push(results);
         }
+        let notes = deleted
+            .iter()
+            .filter_map(|(name, partitions)| self.note_deleted_offsets(group_id, name, partitions));
+        let records = notes.chain(tombstones).collect();
         // The tombstones may be too many for one batch, and need not be written atomically.
         Ok(GroupOutcome::splittable(records).map(|()| response))
     }
@@ -48,7 +55,9 @@ impl GroupShard {
     /// As in Kafka, tombstones that cannot be written are not tried again. The next topic of that name then
     /// inherits only the offsets that were stored without a topic id.
     pub(crate) fn on_topics_deleted(&self, topics: &[DeletedTopic]) -> GroupOutcome<()> {
-        GroupOutcome::splittable(self.offsets.tombstones_of_topics(topics))
+        let mut records = self.note_lost_offsets(topics);
+        records.extend(self.offsets.tombstones_of_topics(topics));
+        GroupOutcome::splittable(records)
     }
 }
 

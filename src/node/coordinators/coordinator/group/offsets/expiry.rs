@@ -25,8 +25,8 @@ use kavka_concepts::TopicPartition;
 use kavka_protocol::StrBytes;
 use kavka_telemetry::info;
 
-/// By default, a consumer notices a new partition within five minutes.
-const PROVISIONAL_START_MS: i64 = 3_600_000;
+/// A provisional offset expires after this time, unless its group has begun to commit.
+const PROVISIONAL_MS: i64 = 3_600_000;
 
 /// A topic id and an index.
 type PartitionId = (Uuid, i32);
@@ -117,17 +117,20 @@ impl GroupShard {
                     return (records, Some(key.clone()));
                 }
                 examined += 1;
-                let is_lapsed_start = offset.is_provisional
-                    && now_ms.saturating_sub(offset.commit_timestamp_ms) >= PROVISIONAL_START_MS
+                let has_served = offset.is_provisional
+                    && now_ms.saturating_sub(offset.commit_timestamp_ms) >= PROVISIONAL_MS
                     && !*has_committed;
-                let is_expired = is_lapsed_start || self.is_expired(group, key, offset, now_ms, wanted);
+                let is_expired = has_served || self.is_expired(group, key, offset, now_ms, wanted);
                 match is_expired && !self.offsets.is_in_open_transaction(key) {
                     true => records.push(GroupRecord::offset_tombstone(key)),
                     false => keeps_an_offset = true,
                 }
             }
-            if !keeps_an_offset && group.is_unused() {
+            if !keeps_an_offset && group.is_unused() && !self.awaits_topic(group_id, now_ms) {
+                records.extend(self.note_tombstones(group_id));
                 records.extend(group.tombstones());
+            } else {
+                records.extend(self.expired_notes(group_id, group, now_ms));
             }
         }
         (records, None)

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::{OffsetAndMetadata, OffsetKey};
 use crate::group::shard::GroupShard;
-use kavka_concepts::node_report::{add_last_rebalance, add_unchanged_since};
+use kavka_concepts::node_report::{EarlierOffset, add_last_rebalance, add_unchanged_since};
 use kavka_metadata::MetadataImage;
 use kavka_protocol::messages::TopicName;
 use kavka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
@@ -61,7 +61,6 @@ impl GroupShard {
                 .map(|topic| self.topic_response(group_id, topic, has_offsets, view))
                 .collect(),
         };
-        self.show_owed_starts(&mut response, image);
         Ok(response)
     }
 
@@ -85,14 +84,26 @@ impl GroupShard {
         for topic in response.topics.iter_mut().filter(|it| is_read(&it.name)) {
             for partition in &mut topic.partitions {
                 let key = OffsetKey::new(group_id, &topic.name, partition.partition_index);
-                if let Some(offset) = self.offsets.get(&key) {
-                    let since_ms = offset.unchanged_since_ms.max(started_ms);
-                    add_unchanged_since(&mut partition.unknown_tagged_fields, since_ms, retried_since_ms);
-                    // The present members are not to blame for the time before they had their partitions.
-                    let mut earlier = offset.earlier_offset(now_ms);
-                    earlier.since_ms = earlier.since_ms.max(rebalanced_ms);
-                    earlier.add_to(&mut partition.unknown_tagged_fields);
-                }
+                let (since_ms, mut earlier) = match (self.offsets.get(&key), partition.committed_offset) {
+                    (Some(offset), _) => (
+                        offset.unchanged_since_ms.max(started_ms),
+                        offset.earlier_offset(now_ms),
+                    ),
+                    (None, ..0) => continue,
+                    // The group has stood at its start ever since it has had members.
+                    (None, offset) => {
+                        let since_ms = if started_ms > i64::MIN {
+                            started_ms
+                        } else {
+                            rebalanced_ms
+                        };
+                        (since_ms, EarlierOffset { offset, since_ms })
+                    }
+                };
+                add_unchanged_since(&mut partition.unknown_tagged_fields, since_ms, retried_since_ms);
+                // The present members are not to blame for the time before they had their partitions.
+                earlier.since_ms = earlier.since_ms.max(rebalanced_ms);
+                earlier.add_to(&mut partition.unknown_tagged_fields);
             }
         }
     }
@@ -164,7 +175,7 @@ impl GroupShard {
     }
 }
 
-fn no_offset(partition: i32) -> OffsetFetchResponsePartitions {
+pub(super) fn no_offset(partition: i32) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions::default()
         .with_partition_index(partition)
         .with_committed_offset(-1)

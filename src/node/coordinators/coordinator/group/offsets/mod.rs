@@ -2,27 +2,22 @@
 //!
 //! A `record_offset` is not a consumer's offset, but the place of a record in `__consumer_offsets`. A
 //! `TimelineMap` notes it with each change, so that it can undo the change until that record is replicated.
-//!
-//! A *start* is the offset 0 that the shard commits for a group on a new partition. It is *owed* until its
-//! record is replicated, and *provisional* if the group has committed nothing itself.
 
 mod commit;
 mod delete;
 mod earlier;
 mod expiry;
 mod fetch;
-mod new_partitions;
 mod replay;
+pub(super) mod starts;
 
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, HashMap};
-use std::ops::Bound;
 
 use uuid::Uuid;
 
 use self::earlier::EarlierOffsets;
 pub(crate) use self::expiry::ExpiryRound;
-pub use self::new_partitions::OwedStarts;
 use super::records::GroupRecord;
 use kavka_collections::timeline::TimelineMap;
 use kavka_metadata::MetadataImage;
@@ -93,9 +88,10 @@ pub(crate) struct OffsetAndMetadata {
     pub expire_timestamp_ms: Option<i64>,
     /// Nil in records from before topic ids.
     pub topic_id: Uuid,
-    /// How many partitions of the topic the group knew, or 0. A commit notes it once for each topic.
+    /// How many partitions the topic had at the group's first commit, or 0. A commit notes it once for each
+    /// topic.
     pub partition_count: i32,
-    /// See `new_partitions`.
+    /// True for an offset 0 that an earlier release has stored for a group that had committed nothing.
     pub is_provisional: bool,
 }
 
@@ -145,19 +141,15 @@ impl OffsetStore {
         self.committed.len()
     }
 
-    /// Copies the next committed offsets in the order of their keys.
-    pub(super) fn positions_after(
+    /// The group's committed offsets, without those of former topics.
+    pub(super) fn positions_of(
         &self,
-        after: Option<OffsetKey>,
-        limit: usize,
+        group: &StrBytes,
         image: &MetadataImage,
-    ) -> Vec<(OffsetKey, i64)> {
-        let range = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let next = self.committed.range::<OffsetKey, _>(range);
-        next.filter(|(key, offset)| !offset.is_of_former_topic(&key.topic, image))
-            .take(limit)
+    ) -> impl Iterator<Item = (OffsetKey, i64)> {
+        self.of_group(group)
+            .filter(|(key, offset)| !offset.is_of_former_topic(&key.topic, image))
             .map(|(key, offset)| (key.clone(), offset.committed_offset))
-            .collect()
     }
 
     pub fn of_group(&self, group: &StrBytes) -> impl Iterator<Item = (&OffsetKey, &OffsetAndMetadata)> {
@@ -173,13 +165,13 @@ impl OffsetStore {
         self.committed.range(key(i32::MIN)..=key(i32::MAX))
     }
 
-    fn groups_of<'a>(&'a self, topic: &'a StrBytes) -> impl Iterator<Item = &'a StrBytes> {
+    pub(super) fn groups_of<'a>(&'a self, topic: &'a StrBytes) -> impl Iterator<Item = &'a StrBytes> {
         let from_topic_on = self.groups_by_topic.range((topic.clone(), StrBytes::new())..);
         let of_topic = from_topic_on.take_while(move |((found, _), ())| found == topic);
         of_topic.map(|((_, group), ())| group)
     }
 
-    /// True if the group has an offset that is no provisional start.
+    /// True if the group has an offset that is not provisional.
     fn has_committed(&self, group: &StrBytes) -> bool {
         self.of_group(group).any(|(_, offset)| !offset.is_provisional)
     }

@@ -28,7 +28,7 @@ fn encoded(version: i16, metadata: &str, topic_id: Uuid) -> (Bytes, Bytes) {
         ..Default::default()
     };
     if version == 4 && !metadata.is_empty() {
-        crate::group::offsets::new_partitions::note_partition_count(&mut value, 300);
+        crate::group::offsets::starts::note_partition_count(&mut value, 300);
     }
     let value = GroupRecordValue::from(value).encode(version).unwrap();
     (key.encode().unwrap(), value)

@@ -15,8 +15,14 @@ use kavka_protocol::messages::list_groups_response::ListedGroup;
 use kavka_protocol::{ErrorCode, StrBytes};
 
 impl GroupShard {
-    /// An empty filter matches every group. Filters ignore case.
-    pub fn list_groups(&self, states: &[StrBytes], types: &[StrBytes]) -> Vec<ListedGroup> {
+    /// An empty filter matches every group. Filters ignore case. With `topics`, a group without members is
+    /// left out if it keeps its offsets here and has none on these.
+    pub fn list_groups(
+        &self,
+        states: &[StrBytes],
+        types: &[StrBytes],
+        topics: Option<&[StrBytes]>,
+    ) -> Vec<ListedGroup> {
         let states: HashSet<String> = states
             .iter()
             .map(|name| name.to_lowercase().trim().into())
@@ -25,10 +31,17 @@ impl GroupShard {
         let has_state =
             |group: &Group| states.is_empty() || states.contains(&group.state_name().to_lowercase());
         let has_type = |group: &Group| types.is_empty() || types.contains(group.type_name());
-        let listed = self
-            .groups
-            .iter()
-            .filter(|(_, group)| has_state(group) && has_type(group));
+        let named = topics.into_iter().flatten();
+        let committers: HashSet<_> = named.flat_map(|topic| self.offsets.groups_of(topic)).collect();
+        let may_need_topics = |group_id, group: &Group| {
+            topics.is_none()
+                || group.member_count() > 0
+                || !group.has_offsets()
+                || committers.contains(group_id)
+        };
+        let listed = self.groups.iter().filter(|&(group_id, group)| {
+            has_state(group) && has_type(group) && may_need_topics(group_id, group)
+        });
         listed
             .map(|(group_id, group)| {
                 ListedGroup::default()
@@ -72,6 +85,7 @@ impl GroupShard {
                     // A request may name a group twice, but its tombstones are written only once.
                     let is_first_mention = deleted.insert(group_id);
                     if is_first_mention {
+                        records.extend(self.note_tombstones(group_id));
                         records.extend(self.offsets.tombstones_of_group(group_id));
                         records.extend(group.tombstones());
                     }

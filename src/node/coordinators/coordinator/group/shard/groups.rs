@@ -1,6 +1,6 @@
 //! The kinds of group, and how a shard adds and removes groups so that it can be undone. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
 
 use super::timers::MemberDeadline;
@@ -182,8 +182,9 @@ impl GroupShard {
 
     /// Undoes the changes of groups by the records from `offset` on, which could not be written.
     pub(super) fn revert_groups(&mut self, offset: i64) -> Vec<GroupEffect> {
-        let mut effects = Vec::new();
+        let (mut effects, mut changed) = (Vec::new(), BTreeSet::new());
         for (group_id, undo) in self.undo.revert(offset) {
+            changed.insert(group_id.clone());
             // Its members will try again and again, and are not to blame for that.
             self.rebalances.forget(&group_id);
             match undo {
@@ -202,6 +203,9 @@ impl GroupShard {
                     }
                 }
             }
+        }
+        for group_id in &changed {
+            self.on_membership_changed(group_id);
         }
         effects
     }

@@ -23,7 +23,8 @@ use self::timers::GroupTimer;
 use super::config::GroupConfig;
 use super::membership::assignor_slot::AssignorSlot;
 use super::membership::metadata_hash::TopicHashes;
-use super::offsets::{ExpiryRound, OffsetStore, OwedStarts};
+use super::offsets::starts::{Notes, Reviews};
+use super::offsets::{ExpiryRound, OffsetStore};
 use super::records::{GroupRecord, had_early_access};
 use crate::runtime::{CoordinatorShard, Effect, OperationContext, Outcome, TimerEvent, TopicChanges};
 use kavka_collections::timeline::UndoLog;
@@ -54,14 +55,16 @@ pub struct GroupShard {
     pub(super) offsets: OffsetStore,
     /// How far the present pass over the offsets, which expires them in slices, has come.
     pub(super) expiry: ExpiryRound,
-    pub(super) owed_starts: OwedStarts,
+    /// Which partitions are new to each group.
+    pub(super) notes: Notes,
+    pub(super) reviews: Reviews,
     pub(super) image: Arc<MetadataImage>,
     pub(super) topic_hashes: TopicHashes,
     /// Through this the present operation runs an assignor, or asks for it to be run on another thread.
     pub(super) assignor_slot: AssignorSlot,
     pub(super) rebalances: RecentRebalances,
     /// When the records that are being replayed were written: the time of the operation, or of their batch.
-    record_time_ms: i64,
+    pub(super) record_time_ms: i64,
     /// The metadata offset of the latest topic creation or change of ACLs, or of the load. If a regular
     /// expression of a subscription was resolved at a lower offset, the topics found for it are stale.
     pub(super) new_topics_version: i64,
@@ -77,7 +80,8 @@ impl GroupShard {
             undo: UndoLog::default(),
             offsets: OffsetStore::default(),
             expiry: ExpiryRound::default(),
-            owed_starts: OwedStarts::new(),
+            notes: Notes::default(),
+            reviews: Reviews::default(),
             image: Arc::new(MetadataImage::empty()),
             topic_hashes: TopicHashes::default(),
             assignor_slot: AssignorSlot::default(),
@@ -148,6 +152,7 @@ impl CoordinatorShard for GroupShard {
 
     fn commit(&mut self, offset: i64) {
         self.offsets.commit(offset);
+        self.notes.commit(offset);
         // The records below `offset` can no longer be undone, so their entries are discarded.
         self.undo.commit(offset).for_each(drop);
         self.undo.shrink();
@@ -155,6 +160,7 @@ impl CoordinatorShard for GroupShard {
 
     fn revert(&mut self, offset: i64) -> Vec<GroupEffect> {
         self.offsets.revert(offset);
+        self.notes.revert(offset);
         self.revert_groups(offset)
     }
 
@@ -174,7 +180,7 @@ impl CoordinatorShard for GroupShard {
         for group in self.groups.values_mut() {
             effects.extend(group.on_loaded(context, &self.config, image));
         }
-        effects.extend(self.find_owed_starts());
+        self.review_loaded_groups();
         GroupOutcome::of(()).with_effects(effects)
     }
 
@@ -185,7 +191,7 @@ impl CoordinatorShard for GroupShard {
         if changes.has_new_topics || self.image.acls != image.acls {
             self.new_topics_version = image.offset();
         }
-        let before = std::mem::replace(&mut self.image, image.clone());
+        self.image = image.clone();
         for topic in changes.topics.keys() {
             self.topic_hashes.forget(*topic);
         }
@@ -193,7 +199,7 @@ impl CoordinatorShard for GroupShard {
         for group in self.groups.values_mut() {
             group.on_topics_changed(&names);
         }
-        self.note_grown_topics(&before, changes)
+        Vec::new()
     }
 
     fn on_unloaded(&mut self) -> Vec<GroupEffect> {
@@ -217,7 +223,6 @@ impl CoordinatorShard for GroupShard {
                 self.resolve_regexes(context, &group_id, &regexes, requester.as_deref())
             }
             GroupTimer::Expiration => self.expire_next_slice(context.expiry_ms),
-            GroupTimer::OwedStarts => self.write_owed_starts(context.now_ms),
         }
     }
 

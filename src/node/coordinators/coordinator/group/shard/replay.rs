@@ -41,6 +41,10 @@ impl GroupShard {
             {
                 self.set_group(offset, &key.group, None);
             }
+            (GroupRecordKey::SubscriptionNote(key), Some(GroupRecordValue::SubscriptionNote(note))) => {
+                self.replay_note(offset, key, Some(note));
+            }
+            (GroupRecordKey::SubscriptionNote(key), None) => self.replay_note(offset, key, None),
             _ => {}
         }
     }
@@ -85,7 +89,10 @@ impl GroupShard {
                         group.apply(inverse);
                     }
                 }));
-                self.undo.push(offset, (group_id, undo));
+                self.undo.push(offset, (group_id.clone(), undo));
+            }
+            if is_group_key {
+                self.on_membership_changed(&group_id);
             }
         }
         true

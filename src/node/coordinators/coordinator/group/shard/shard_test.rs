@@ -24,7 +24,7 @@ fn listed(fixture: &Fixture, states: &[&str], types: &[&str]) -> Vec<(String, St
     let owned = |names: &[&str]| names.iter().map(|name| text(name)).collect::<Vec<_>>();
     let mut groups: Vec<_> = fixture
         .shard
-        .list_groups(&owned(states), &owned(types))
+        .list_groups(&owned(states), &owned(types), None)
         .into_iter()
         .map(|group| {
             (

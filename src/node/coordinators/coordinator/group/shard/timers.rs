@@ -19,8 +19,6 @@ pub enum GroupTimer {
     ResolveRegexes(StrBytes, Vec<StrBytes>, Option<Arc<Requester>>),
     /// Removes expired offsets and groups.
     Expiration,
-    /// Commits the first offset of new partitions.
-    OwedStarts,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -72,7 +70,7 @@ impl TimerEvent for GroupTimer {
             Self::Classic(_, ClassicTimer::PendingSync(generation_id)) => *generation_id = 0,
             Self::Member(_, _, MemberDeadline::Revocation(member_epoch)) => *member_epoch = 0,
             Self::ResolveRegexes(_, regexes, requester) => (*regexes, *requester) = (Vec::new(), None),
-            Self::Classic(..) | Self::Member(..) | Self::Expiration | Self::OwedStarts => {}
+            Self::Classic(..) | Self::Member(..) | Self::Expiration => {}
         }
         key
     }

@@ -39,6 +39,13 @@ impl GroupKind for StreamsGroup {
                 .is_some_and(|topology| topology.reader_of(topic).is_some())
     }
 
+    fn topics(&self) -> Vec<StrBytes> {
+        let all = self.topology().into_iter().flat_map(|it| it.topics.keys());
+        all.filter(|topic| self.is_subscribed_to(topic))
+            .cloned()
+            .collect()
+    }
+
     fn tombstones(&self) -> Vec<GroupRecord> {
         records::group_tombstones(self.group_id())
     }

@@ -33,6 +33,6 @@ mod tasks;
 mod topology;
 
 #[cfg(test)]
-mod fixture_test;
+pub(super) mod fixture_test;
 #[cfg(test)]
 mod simulation_test;
