@@ -1,7 +1,7 @@
 //! Makes `min.insync.replicas=2` the default of topics with three replicas. Pure.
 //!
 //! The 2 is stored as the topic's config, so that Apache Kafka enforces it too. The topic's note says that it
-//! is *automatic*, and clients then see it as a default. Any other controller changes the config and leaves
+//! is automatic, and clients then see it as a default. Any other controller changes the config and leaves
 //! the note, so a note counts only together with the stored value.
 //!
 //! The default never reaches a topic that has run without it, because it could stop that topic's producers.

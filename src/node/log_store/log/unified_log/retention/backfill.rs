@@ -1,4 +1,4 @@
-//! Keeps a *backfill*, that is, records which come with timestamps older than the retention, long enough for
+//! Keeps a backfill, that is, records which come with timestamps older than the retention, long enough for
 //! somebody to read it.
 //!
 //! The time of a segment's last append is that of its file, so it outlasts a restart, and each replica has
