@@ -38,8 +38,8 @@ const SUBJECTS: [(&str, &str); 8] = [
     (
         "The cluster",
         "dev init console status clients changes backup restore mirror balance drain add-replicas restart-check \
-         maintenance retire reassign-partitions leader-election log-dirs metadata-quorum cluster features \
-         broker-api-versions",
+         maintenance retire admit reassign-partitions leader-election log-dirs metadata-quorum cluster \
+         features broker-api-versions",
     ),
     (
         "A node",

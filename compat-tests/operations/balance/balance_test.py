@@ -305,7 +305,7 @@ def retire_dead_broker(cluster: Cluster) -> None:
     assert document(cluster, "retire", "--node", 4, "--execute", "--accept-loss")["is_retired"]
     expect([name for name, on in placement(cluster).items() if 4 in on], [], "partitions on broker 4")
     cluster.wait_for_full_isr("heavy")
-    assert "the cluster has no node 4" in kavka(cluster, "retire", "--node", 4, "--execute")
+    assert "has no node 44" in kavka(cluster, "retire", "--node", 44, "--execute", code=1)
 
 
 def check(cluster: Cluster, test: Callable[[Cluster], None]) -> None:

@@ -11,8 +11,9 @@ use super::company::CompanyFolder;
 use super::layout::{self, PlannedNode};
 use super::node_files::{self, PERMIT_FILE};
 use super::output::NewFiles;
-use super::own_settings::{self, Settings};
+use super::own_settings::{self, Edits, Settings};
 use super::roster::Roster;
+use super::shared_edits;
 use kavka_config::properties;
 use kavka_security::tls::crypto_provider;
 use kavka_shell::quoting::shell_word;
@@ -20,6 +21,8 @@ use kavka_shell::{Flags, ToolError, ToolResult, fail, misuse};
 
 const HOW_TO_START: &str =
     "\nCopy each node's directory to its host. There, run ./format once, and then ./start.";
+const EDITS_ON_HOSTS: &str =
+    "Add any setting that you have made only on the hosts. The other nodes' files may show it.";
 
 /// All that the folder of a node is made from.
 struct Ingredients {
@@ -45,7 +48,7 @@ impl Ingredients {
         &self,
         node: &PlannedNode,
         folder: &str,
-        edits: &Settings,
+        edits: &Edits,
         files: &mut NewFiles,
     ) -> ToolResult<String> {
         let roster = &self.roster;
@@ -76,13 +79,6 @@ impl Ingredients {
             files.add(format!("{folder}/{PERMIT_FILE}"), node_files::PERMIT);
         }
         Ok(describe(node, folder, files))
-    }
-
-    fn add_nodes_from(&self, first: usize, files: &mut NewFiles) -> ToolResult<Vec<String>> {
-        let nodes = self.roster.nodes[first..].iter();
-        nodes
-            .map(|node| self.add_node(node, &format!("node-{}", node.id), &Settings::new(), files))
-            .collect()
     }
 
     fn add_internal_key(&self, node: &PlannedNode, folder: &str, files: &mut NewFiles) -> ToolResult {
@@ -169,7 +165,10 @@ pub(super) fn create(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<Stri
         authority,
         company,
     };
-    let (roster, mut lines) = (&cluster.roster, cluster.add_nodes_from(0, files)?);
+    let (roster, mut lines) = (&cluster.roster, Vec::new());
+    for node in &roster.nodes {
+        lines.push(cluster.add_node(node, &format!("node-{}", node.id), &Edits::default(), files)?);
+    }
     client_files::add_for_admin(roster, "admin", files)?;
     roster.save(files)?;
     lines.extend([
@@ -206,10 +205,21 @@ pub(super) fn add(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<String>
         misuse!("--add needs --hosts or --controllers.");
     }
     let mut cluster = Ingredients::load(flags, files)?;
-    let before = cluster.roster.clone();
+    let before = Roster::load(&files.root)?;
     append_nodes(flags, &mut cluster.roster.nodes, &before.removed_ids)?;
-    let mut lines = cluster.add_nodes_from(before.nodes.len(), files)?;
-    lines.push(HOW_TO_START.to_owned());
+    let (mut old_files, mut lines) = (Vec::new(), Vec::new());
+    for node in &before.nodes {
+        let (_, file) = latest_file(node.id, files)?;
+        old_files.extend((!file.is_empty()).then_some((node, file)));
+    }
+    let given = own_settings::of(flags)?;
+    for node in &cluster.roster.nodes[before.nodes.len()..] {
+        let folder = format!("node-{}", node.id);
+        let edits = shared_edits::for_node(node, &old_files, (&before, &cluster.roster), &given);
+        lines.push(cluster.add_node(node, &folder, &edits, files)?);
+        lines.extend(shared_edits::describe(&edits, &folder));
+    }
+    lines.extend([HOW_TO_START, EDITS_ON_HOSTS].map(str::to_owned));
     if flags.has("hosts") && cluster.roster.heals_itself() {
         lines.push(
             "Self-healing fills a new broker after a few minutes, unless you have switched it off."
@@ -223,6 +233,22 @@ pub(super) fn add(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<String>
     lines.extend(warning_of_size(&cluster.roster));
     cluster.roster.save(files)?;
     Ok(lines)
+}
+
+/// The name and the settings of a node's newest `server.properties`. There are none if the file is gone.
+fn latest_file(id: u32, files: &NewFiles) -> ToolResult<(String, Settings)> {
+    let stem = format!("node-{id}-replacement");
+    let name = match files.last_number(&stem)? {
+        Some(number) => format!("{stem}-{number}/server.properties"),
+        None => format!("node-{id}/server.properties"),
+    };
+    let settings = match files.has(&name) {
+        true => {
+            properties::read(&files.root.join(&name)).map_err(|error| ToolError::Failed(error.to_string()))?
+        }
+        false => Settings::new(),
+    };
+    Ok((name, settings))
 }
 
 pub(super) fn replace(flags: &Flags, id: u32, files: &mut NewFiles) -> ToolResult<Vec<String>> {
@@ -243,18 +269,10 @@ pub(super) fn replace(flags: &Flags, id: u32, files: &mut NewFiles) -> ToolResul
     }
     node.data_dir = data_dir(flags)?.or(node.data_dir);
     nodes.insert(index, node.clone());
-    let stem = format!("node-{id}-replacement");
-    let old_file = match files.last_number(&stem)? {
-        Some(number) => format!("{stem}-{number}/server.properties"),
-        None => format!("node-{id}/server.properties"),
-    };
-    let old_lines = match files.has(&old_file) {
-        true => properties::read(&files.root.join(&old_file))
-            .map_err(|error| ToolError::Failed(error.to_string()))?,
-        false => Settings::new(),
-    };
+    let (old_file, old_lines) = latest_file(id, files)?;
     let edits = own_settings::edits_in(old_lines, &node, &before, &cluster.roster)?;
-    let mut lines = vec![cluster.add_node(&node, &files.next_name(&stem)?, &edits.kept, files)?];
+    let folder = files.next_name(&format!("node-{id}-replacement"))?;
+    let mut lines = vec![cluster.add_node(&node, &folder, &edits, files)?];
     let is_sole_controller = node.is_controller && cluster.roster.controllers().count() == 1;
     lines.push(match is_sole_controller {
         true => "\nThis is the only controller, so there is no quorum to join. Run ./start on its old data."
@@ -263,6 +281,7 @@ pub(super) fn replace(flags: &Flags, id: u32, files: &mut NewFiles) -> ToolResul
     });
     lines.push(format!("The old node {id} must never run again."));
     lines.extend(edits.describe(&files.shown(&old_file)));
+    lines.push(EDITS_ON_HOSTS.to_owned());
     lines.extend(change_of_settings(flags));
     lines.extend(change_of_addresses(&before, &cluster.roster, files)?);
     cluster.roster.save(files)?;

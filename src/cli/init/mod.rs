@@ -9,6 +9,7 @@
 //! company        reads and checks a company's certificates
 //! node_files     server.properties and the two scripts
 //! own_settings   what `--set` and the operator's edits add to server.properties
+//! shared_edits   which of those edits an added node gets
 //! client_files   the settings of clients
 //! output         writes new files, all or none
 //! ```
@@ -32,6 +33,7 @@ mod node_files;
 mod output;
 mod own_settings;
 mod roster;
+mod shared_edits;
 
 use std::path::Path;
 

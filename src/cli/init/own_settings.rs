@@ -1,18 +1,18 @@
 //! The operator's own settings. Those of `--set` go into the file of every node, and the edits of a node's
-//! file go into that of its replacement.
+//! file go into that of its replacement. `shared_edits` finds those for an added node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::layout::PlannedNode;
 use super::node_files;
 use super::roster::Roster;
-use kavka_config::{KafkaConfig, properties, providers};
+use kavka_config::{ConfigError, KafkaConfig, properties, providers};
 use kavka_shell::{Flags, ToolResult, fail, misuse};
 
 pub(super) type Settings = BTreeMap<String, String>;
 
 /// These differ between the nodes, so one value for all would break the cluster.
-const KEYS_OF_ONE_NODE: [&str; 9] = [
+pub(super) const KEYS_OF_ONE_NODE: [&str; 9] = [
     "advertised.listeners",
     "broker.id",
     "broker.rack",
@@ -40,7 +40,8 @@ pub(super) fn of(flags: &Flags) -> ToolResult<Settings> {
 
 /// Appends the settings and the edits to the text of a file, in which the last line of a key wins. Fails if
 /// the node would not start with them, or would ignore a setting. It may ignore an edit, as the old node did.
-pub(super) fn append(file: String, settings: &Settings, edits: &Settings) -> ToolResult<String> {
+pub(super) fn append(file: String, settings: &Settings, edits: &Edits) -> ToolResult<String> {
+    let file = without(&file, &edits.deleted);
     let mut text = file.clone() + &section("--set", settings);
     if !settings.is_empty() {
         let check = |text: &str| warnings(text, "--set is refused");
@@ -49,14 +50,23 @@ pub(super) fn append(file: String, settings: &Settings, edits: &Settings) -> Too
             fail!("--set is refused. {warning}");
         }
     }
-    if !edits.is_empty() {
-        text += &section("the old node's file", edits);
-        warnings(
-            &text,
-            "Correct your edits of the old node's server.properties first",
-        )?;
+    if !edits.kept.is_empty() || !edits.deleted.is_empty() {
+        text += &section("your edits of earlier files", &edits.kept);
+        warnings(&text, "Correct your edits of server.properties first")?;
     }
     Ok(text)
+}
+
+fn without(file: &str, keys: &BTreeSet<String>) -> String {
+    let mut is_dropped = false;
+    let is_kept = |line: &&str| {
+        // `kavka init` indents the lines that continue a value.
+        if !line.starts_with(' ') {
+            is_dropped = line.split_once('=').is_some_and(|(key, _)| keys.contains(key));
+        }
+        !is_dropped
+    };
+    file.split_inclusive('\n').filter(is_kept).collect()
 }
 
 /// The lines for the end of a file. There are none without settings.
@@ -76,8 +86,10 @@ fn section(source: &str, settings: &Settings) -> String {
 #[derive(Default)]
 pub(super) struct Edits {
     pub(super) kept: Settings,
+    /// The keys that `kavka init` writes, and that the new file is to lack.
+    pub(super) deleted: BTreeSet<String>,
     /// The keys that a flag decides, or that may fit only the old machine.
-    left_out: Vec<String>,
+    pub(super) left_out: Vec<String>,
     /// The keys that the new file has and the old one lacks, so the operator may have deleted them.
     restored: Vec<String>,
 }
@@ -103,12 +115,15 @@ impl Edits {
                 "The new file has {keys}, which {path} lacks. Delete again what you had deleted."
             ));
         }
-        lines.push(
-            "Add any setting that you have made only on the hosts. The other nodes' files may show it."
-                .to_owned(),
-        );
         lines
     }
+}
+
+/// The settings that `kavka init` writes for a node.
+pub(super) fn written(roster: &Roster, node: &PlannedNode) -> Settings {
+    let mut lines = properties::parse(&node_files::server_properties(roster, node)).unwrap_or_default();
+    lines.extend(roster.settings.clone());
+    lines
 }
 
 /// `before` is the roster without the flags of this run, and `node` is as those have made it.
@@ -118,11 +133,6 @@ pub(super) fn edits_in(
     before: &Roster,
     now: &Roster,
 ) -> ToolResult<Edits> {
-    let written = |roster: &Roster, node: &PlannedNode| {
-        let mut lines = properties::parse(&node_files::server_properties(roster, node)).unwrap_or_default();
-        lines.extend(roster.settings.clone());
-        lines
-    };
     let (old, new) = (
         written(before, &before.nodes[before.index_of(node.id)?]),
         written(now, node),
@@ -149,7 +159,7 @@ pub(super) fn edits_in(
 }
 
 /// True for a line that `kavka init` wrote before the cluster grew, or in version 0.3.0.
-fn is_outdated(key: &str, value: &str, file: &Settings) -> bool {
+pub(super) fn is_outdated(key: &str, value: &str, file: &Settings) -> bool {
     let few_replicas = file.get("offsets.topic.replication.factor");
     match key {
         "controller.quorum.bootstrap.servers" => true,
@@ -160,11 +170,14 @@ fn is_outdated(key: &str, value: &str, file: &Settings) -> bool {
     }
 }
 
-fn warnings(file: &str, refusal: &str) -> ToolResult<Vec<String>> {
-    let mut lines = properties::parse(file).unwrap_or_default();
+pub(super) fn load(mut lines: Settings) -> Result<KafkaConfig, ConfigError> {
     // Variables can be resolved only on the node's own machine.
     lines.retain(|key, value| !key.starts_with(providers::KEY) && !value.contains("${"));
-    match KafkaConfig::from_properties(lines) {
+    KafkaConfig::from_properties(lines)
+}
+
+fn warnings(file: &str, refusal: &str) -> ToolResult<Vec<String>> {
+    match load(properties::parse(file).unwrap_or_default()) {
         Ok(config) => Ok(config.warnings()),
         Err(error) => fail!("{refusal}, because a node would not start: {error}"),
     }

@@ -66,6 +66,10 @@ pub(super) const RETIRE: Tool = Tool {
                 "accept-weaker-quorum",
                 "Accepts a quorum that survives fewer failures than now.",
             ),
+            switch(
+                "accept-fewer-racks",
+                "Accepts that partitions end up in fewer racks than now.",
+            ),
         ]))
     },
     main: |call| Box::pin(retire::course::run(call)),

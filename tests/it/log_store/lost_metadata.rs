@@ -260,3 +260,63 @@ fn log_is_kept_if_the_metadata_was_restored_from_before_it_came_here() {
     cluster.client(2).call(12, &MetadataRequest::default());
     assert_eq!(folders(cluster.node(2), "-stray").len(), 1);
 }
+
+#[test]
+fn brokers_follow_a_restored_controller_unless_it_lacks_a_change() {
+    let mut cluster = Cluster::with_own_controller(2, &[]);
+    cluster.create_topic("orders", &[&[1, 2]], &[]);
+    cluster.produce("orders", 0, "kept");
+    let data = cluster.node(CONTROLLER_ID).data();
+    let copy_controller = |cluster: &mut Cluster| {
+        let copy = tempfile::tempdir().unwrap();
+        cluster.node(CONTROLLER_ID).pause();
+        copy_dir(&data, copy.path());
+        let bytes = metadata_log(cluster.node(CONTROLLER_ID)).len();
+        cluster.node(CONTROLLER_ID).resume();
+        wait_until("the brokers are ahead of the copy", || {
+            [1, 2]
+                .iter()
+                .all(|id| metadata_log(cluster.node(*id)).len() > bytes + 200)
+        });
+        copy
+    };
+    let restore = |cluster: &mut Cluster, copy: tempfile::TempDir| {
+        cluster.node(CONTROLLER_ID).kill();
+        std::fs::remove_dir_all(&data).unwrap();
+        copy_dir(copy.path(), &data);
+    };
+    // By the second copy, the brokers' first heartbeats have changed all that they change.
+    copy_controller(&mut cluster);
+    let copy = copy_controller(&mut cluster);
+    restore(&mut cluster, copy);
+    cluster.node(1).kill();
+    cluster.node(CONTROLLER_ID).start_again();
+    cluster.node(2).wait_for_failure("Start this node again");
+    cluster.start_together(&[1, 2]);
+    cluster.wait_for_isr("orders", 0, &[1, 2]);
+    assert_eq!(cluster.values("orders", 0), ["kept"]);
+
+    let copy = copy_controller(&mut cluster);
+    cluster.create_topic("later", &[&[1, 2]], &[]);
+    cluster.produce("later", 0, "kept");
+    restore(&mut cluster, copy);
+    cluster.node(1).kill();
+    cluster.node(2).kill();
+    cluster.node(CONTROLLER_ID).start_again();
+    cluster.node(1).launch();
+    cluster.node(1).wait_for_failure("may be the last copy");
+
+    // The manual's remedy is to give the newest copy to the controller.
+    cluster.node(CONTROLLER_ID).kill();
+    let newest = [1, 2]
+        .into_iter()
+        .max_by_key(|id| metadata_log(cluster.node(*id)).len());
+    let folder = "__cluster_metadata-0";
+    std::fs::remove_dir_all(data.join(folder)).unwrap();
+    copy_dir(
+        &cluster.node(newest.unwrap()).data().join(folder),
+        &data.join(folder),
+    );
+    cluster.start_together(&[CONTROLLER_ID, 1, 2]);
+    assert_eq!(cluster.values("later", 0), ["kept"]);
+}

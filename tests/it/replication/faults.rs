@@ -349,6 +349,56 @@ fn consumer_is_sent_to_the_follower_in_its_rack() {
 }
 
 #[test]
+fn follower_in_maintenance_serves_no_consumer() {
+    let mut cluster = Cluster::formatted(ROLES, &[]);
+    let selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+    for (id, rack) in [(1, "a"), (2, "b"), (3, "c")] {
+        cluster
+            .node(id)
+            .configure(&[("replica.selector.class", selector), ("broker.rack", rack)]);
+    }
+    let mut cluster = cluster.started();
+    let leader = cluster.node(1).address();
+    cluster.create_topic("t", &[ALL], &[]);
+    cluster.produce("t", 0, "one");
+    let request = topic::fetch_request("t", 0, 1, 0).with_rack_id("b".into());
+    let preferred = || {
+        let response = cluster.client(1).call(FETCH, &request);
+        response.responses[0].partitions[0].preferred_read_replica.0
+    };
+    wait_until("consumers are sent to their rack", || preferred() == 2);
+    // This consumer has read everything, so its session skips the partition.
+    let mut consumer = cluster.client(2);
+    let session = consumer
+        .call(FETCH, &request.clone().with_session_epoch(0))
+        .session_id;
+    let (next, mut epoch) = (
+        request.clone().with_session_id(session).with_topics(Vec::new()),
+        0,
+    );
+    let mut poll = || {
+        epoch += 1;
+        let response = consumer.call(FETCH, &next.clone().with_session_epoch(epoch));
+        assert_eq!(response.error_code, 0);
+        response
+            .responses
+            .first()
+            .map_or(0, |it| it.partitions[0].error_code)
+    };
+    assert_eq!([(); 3].map(|()| poll()), [0; 3]);
+
+    assert_eq!(crate::support::tool::run(leader, "maintenance --node 2").code, 0);
+    let not_leader = kavka_protocol::ErrorCode::NotLeaderOrFollower.code();
+    wait_until("the consumer is sent away", || poll() == not_leader);
+    wait_until("the leader serves that rack", || preferred() == -1);
+    assert_eq!(
+        crate::support::tool::run(leader, "maintenance --node 2 --end").code,
+        0
+    );
+    wait_until("consumers return", || preferred() == 2 && poll() == 0);
+}
+
+#[test]
 fn leader_with_a_full_disk_hands_over_and_returns_when_it_has_space() {
     let Some(disk) = SmallDisk::of_mebibytes(64) else {
         return;

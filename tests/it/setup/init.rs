@@ -368,6 +368,43 @@ fn replacement_keeps_the_edits_of_the_old_file() {
 }
 
 #[test]
+fn added_node_gets_the_edits_that_the_other_files_share() {
+    let desk = Desk::new();
+    desk.run("kavka init --hosts a,b,c --set num.partitions=2 c; rm c/node-1/founding-permit");
+    let edits = "message.max.bytes=5000000 num.partitions=6 log.retention.hours=1 log.dirs=/a,/b \
+        kavka.metrics.listener=:9404 kavka.schema.registry.listener=https://:8081";
+    desk.run(&format!(
+        "for file in c/node-*/server.properties; do printf '%s\\n' {edits} >> $file; \
+         grep -v ^kavka.protected.topics= $file > edited; mv edited $file; done"
+    ));
+    desk.run("echo num.io.threads=3 >> c/node-2/server.properties");
+    let printed = desk.run("kavka init --add --hosts d,a --controllers e --set log.retention.hours=2 c");
+    assert!(
+        printed.contains("node-5 does not have your edits of log.dirs, num.io.threads,"),
+        "{printed}"
+    );
+    let has = |node: u32, key: &str| {
+        desk.read(&format!("c/node-{node}/server.properties"))
+            .contains(key)
+    };
+    for node in 4..=6 {
+        let keys = [
+            "message.max.bytes",
+            "num.partitions",
+            "log.retention.hours",
+            "log.dirs",
+        ];
+        assert_eq!(
+            keys.map(|key| desk.setting(node, key)),
+            ["5000000", "6", "2", "data"]
+        );
+        assert!(!has(node, "num.io.threads") && !has(node, "kavka.protected.topics"));
+    }
+    // Node 6 shares its host with node 1.
+    assert!(has(5, "kavka.metrics.listener") && !has(6, "kavka.metrics.listener"));
+}
+
+#[test]
 fn removed_node_is_forgotten_but_keeps_its_id_and_its_data() {
     let desk = Desk::new();
     desk.run("kavka init --hosts a,b,c,d c; c/node-4/format");

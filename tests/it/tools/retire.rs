@@ -103,7 +103,7 @@ fn active_controller_with_auto_join_is_retired_through_itself() {
     make_quorum_dynamic(own);
     let plan = Retire::start(own, &format!("--node {node} --output json")).ends_with(0);
     let plan: Value = serde_json::from_str(&plan.stdout).unwrap();
-    let steps = ["drain", "await_stop", "leave_quorum", "unregister"];
+    let steps = ["drain", "leave_quorum", "await_stop", "unregister"];
     assert_eq!(
         (&plan["steps"], &plan["is_retired"]),
         (&json!(steps), &json!(false))
@@ -137,14 +137,26 @@ fn active_controller_with_auto_join_is_retired_through_itself() {
     assert_eq!(TOPICS.map(|topic| cluster.values(topic, 0)), [["kept"]; 2]);
 
     let repeat = Retire::start(other, &execute).ends_with(0).stdout;
-    assert!(repeat.contains("has no node") && !repeat.contains("is retired"));
+    assert!(repeat.contains("is retired"));
     let said = refusal(other, &format!("--node {} --execute", others[0]));
     assert!(said.contains("--accept-weaker-quorum") && said.contains("only 2 brokers would remain"));
     assert_eq!(voters(other), others);
+
+    cluster.node(node).launch();
+    cluster
+        .node(node)
+        .wait_for_failure(&format!("kavka admit --node {node}"));
+    assert_eq!((voters(other), registered(other)), (others, 3));
+    assert_eq!(tool::run(other, "admit --node 33").code, 1);
+    assert_eq!(tool::run(other, &format!("admit --node {node}")).code, 0);
+    cluster.node(node).start_again();
+    wait_until("it is back", || {
+        (voters(other).len(), registered(other)) == (4, 4)
+    });
 }
 
 #[test]
-fn controller_leaves_before_its_stop_unless_it_joins_again() {
+fn controller_leaves_before_its_stop_and_gets_no_vote_again() {
     let roles = [
         (1, "broker"),
         (10, "controller"),
@@ -164,12 +176,39 @@ fn controller_leaves_before_its_stop_unless_it_joins_again() {
     cluster.node(12).terminate();
     run.ends_with(0);
 
-    // The stop of one of two voters would end the quorum.
-    let run = Retire::start(address, "--node 11 --execute");
-    wait_up_to(LONG_PATIENCE, "the warning", || {
-        run.read("err").contains("Do not stop node 11")
-    });
-    assert_eq!(voters(address), [10, 11]);
+    // The stop of one of two voters would end the quorum, so auto-join must not give the vote back.
+    let mut run = Retire::start(address, "--node 11 --execute");
+    run.wait_for_its_word(11);
+    assert_eq!(voters(address), [10]);
+    let file = cluster.node(11).data().with_file_name("server.properties");
+    let add = format!(
+        "metadata-quorum --command-config {} add-controller",
+        file.display()
+    );
+    assert!(tool::run(address, &add).stderr.contains("kavka admit --node 11"));
+    cluster.node(11).terminate();
+    run.ends_with(0);
+
+    cluster.node(11).launch();
+    cluster.node(11).wait_for_failure("kavka admit --node 11");
+    assert_eq!(voters(address), [10]);
+    cluster.exchange_disk(11);
+    cluster.node(11).start_again();
+    wait_until("the new disk gets a vote", || voters(address) == [10, 11]);
+}
+
+#[test]
+fn only_broker_of_a_rack_leaves_only_on_request() {
+    let mut cluster = Cluster::formatted(&[(1, "broker,controller"), (2, "broker"), (3, "broker")], &[]);
+    for (id, rack) in [(1, "a"), (2, "a"), (3, "b")] {
+        cluster.node(id).configure(&[("broker.rack", rack)]);
+    }
+    let mut cluster = cluster.started();
+    let address = cluster.node(1).address();
+    cluster.create_topic("t", &[&[2, 3]], &[]);
+    assert!(refusal(address, "--node 3").contains("--accept-fewer-racks"));
+    Retire::start(address, "--node 3 --accept-fewer-racks").ends_with(0);
+    Retire::start(address, "--node 2").ends_with(0);
 }
 
 #[test]
@@ -203,7 +242,7 @@ fn last_copy_of_a_dead_broker_is_given_up_only_on_request() {
     });
     assert!(!is_cordoned(address, 3));
 
-    let mistyped = Retire::start(address, "--node 33 --execute --output json").ends_with(0);
+    let mistyped = Retire::start(address, "--node 33 --execute --output json").ends_with(1);
     let document: Value = serde_json::from_str(&mistyped.stdout).unwrap();
     assert_eq!(
         (&document["is_known"], &document["is_retired"]),

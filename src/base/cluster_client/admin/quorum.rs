@@ -18,6 +18,7 @@ use kavka_protocol::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, DescribeQuorumRequest, DescribeQuorumResponse,
     RemoveRaftVoterRequest, RemoveRaftVoterResponse,
 };
+use kavka_protocol::private_tags::RETIRE_TAG;
 use kavka_protocol::{ErrorCode, StrBytes};
 
 #[derive(Debug)]
@@ -127,11 +128,27 @@ impl Cluster {
     }
 
     pub async fn remove_voter(&self, id: i32, directory_id: Uuid) -> ClusterResult<()> {
+        self.remove_voter_with(id, directory_id, BTreeMap::new()).await
+    }
+
+    /// Like [`Self::remove_voter`], but kavka's controller then refuses to add this disk again.
+    pub async fn retire_voter(&self, id: i32, directory_id: Uuid) -> ClusterResult<()> {
+        self.remove_voter_with(id, directory_id, [(RETIRE_TAG, Bytes::new())].into())
+            .await
+    }
+
+    async fn remove_voter_with(
+        &self,
+        id: i32,
+        directory_id: Uuid,
+        tags: BTreeMap<i32, Bytes>,
+    ) -> ClusterResult<()> {
         let request = |_| {
             RemoveRaftVoterRequest::default()
                 .with_cluster_id(None)
                 .with_voter_id(id)
                 .with_voter_directory_id(directory_id)
+                .with_unknown_tagged_fields(tags.clone())
         };
         let read = |response: RemoveRaftVoterResponse| {
             check_at_leader(response.error_code, response.error_message.as_ref())

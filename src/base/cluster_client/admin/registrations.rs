@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
 use crate::cluster::CONTROLLER_ENDPOINT_TYPE;
@@ -10,6 +11,7 @@ use kavka_protocol::messages::{
     BrokerId, DescribeClusterRequest, DescribeClusterResponse, UnregisterBrokerRequest,
     UnregisterBrokerResponse, UnregisterControllerRequest, UnregisterControllerResponse,
 };
+use kavka_protocol::private_tags::{ADMIT_TAG, RETIRE_TAG};
 
 const FIRST_VERSION_WITH_FENCED_BROKERS: i16 = 2;
 
@@ -75,6 +77,32 @@ impl Cluster {
 
     pub async fn unregister_broker(&self, id: i32) -> ClusterResult<()> {
         let request = |_| UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
+        let read =
+            |response: UnregisterBrokerResponse| check(response.error_code, response.error_message.as_ref());
+        self.call(Route::Any, request, read).await
+    }
+
+    /// Unregisters the broker. Returns true if the controller keeps the node out from now on.
+    pub async fn retire_node(&self, id: i32) -> ClusterResult<bool> {
+        let request = |_| {
+            UnregisterBrokerRequest::default()
+                .with_broker_id(BrokerId(id))
+                .with_unknown_tagged_field(RETIRE_TAG, Bytes::new())
+        };
+        let read = |response: UnregisterBrokerResponse| {
+            check(response.error_code, response.error_message.as_ref())?;
+            Ok(response.unknown_tagged_fields.contains_key(&RETIRE_TAG))
+        };
+        self.call(Route::Any, request, read).await
+    }
+
+    /// Fails with BROKER_ID_NOT_REGISTERED if the node is not retired.
+    pub async fn admit_node(&self, id: i32) -> ClusterResult<()> {
+        let request = |_| {
+            UnregisterBrokerRequest::default()
+                .with_broker_id(BrokerId(-1))
+                .with_unknown_tagged_field(ADMIT_TAG, Bytes::copy_from_slice(&id.to_be_bytes()))
+        };
         let read =
             |response: UnregisterBrokerResponse| check(response.error_code, response.error_message.as_ref());
         self.call(Route::Any, request, read).await

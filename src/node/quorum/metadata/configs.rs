@@ -34,6 +34,11 @@ impl ConfigsImage {
             .unwrap_or_default()
     }
 
+    /// True only if no config has changed between the two. Unlike `==`, it costs nothing.
+    pub fn is_clone_of(&self, other: &Self) -> bool {
+        self.by_resource.is_clone_of(&other.by_resource)
+    }
+
     pub fn in_maintenance(&self) -> BTreeSet<i32> {
         let configs = self.get(&ConfigResource::broker_default());
         let list = configs.and_then(|configs| configs.get(MAINTENANCE_BROKERS));

@@ -38,6 +38,7 @@ pub mod partition;
 pub mod producer_ids;
 mod publisher;
 pub mod retention_of_brokers;
+pub mod retired;
 pub mod scram;
 mod topics;
 

@@ -22,11 +22,13 @@ pub enum RaftError {
     InvalidFetchedData(String),
     #[error(
         "the leader's log differs from offset {offset} on, but this node has committed up to {committed}. \
-         Either the leader's log is damaged, or voters that have lost their logs have elected it. This node keeps \
+         The leader's log is damaged, or the voters have lost their logs or got older copies. This node keeps \
          its metadata log, which may be the last copy. See \"The leader lacks committed records\" in \
          docs/reference/broker/quorum.md"
     )]
     CommittedRecordsDiverge { offset: i64, committed: i64 },
+    #[error("the quorum has gone back in its log, without a change of the metadata. Start this node again")]
+    ListenersAreAhead,
     #[error("raft is shut down")]
     ShutDown,
     #[error("{operation} {} failed: {source}", path.display())]

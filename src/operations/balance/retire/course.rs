@@ -34,6 +34,7 @@ pub(crate) async fn run(call: &Call) -> ToolResult {
         consent: Consent {
             to_loss: call.flags.has("accept-loss"),
             to_weaker_quorum: call.flags.has("accept-weaker-quorum"),
+            to_fewer_racks: call.flags.has("accept-fewer-racks"),
         },
         taken: BTreeSet::new(),
         left_by_drain: usize::MAX,
@@ -80,20 +81,20 @@ impl Retirement<'_> {
             }
             return Ok(());
         }
-        let forget =
-            format!("`kavka init` made the cluster, `kavka init --remove {node} DIRECTORY` forgets it");
-        if self.is_known {
-            self.document["is_known"] = json!(true);
-            self.document["is_retired"] = json!(true);
-            say!(call, "Node {node} is retired. If {forget}.");
-        } else {
-            let nodes = listed(&facts.nodes);
-            say!(
-                call,
-                "Nothing was changed: the cluster has no node {node}. Its brokers and voters are {nodes}."
+        if !self.is_known {
+            fail!(
+                "The cluster has no node {node}, so nothing was changed. Its brokers and voters are {}. Check \
+                 the id, unless the node has left earlier.",
+                listed(&facts.nodes)
             );
-            say!(call, "Check the id. If the node has left earlier and {forget}.");
         }
+        self.document["is_known"] = json!(true);
+        self.document["is_retired"] = json!(true);
+        say!(
+            call,
+            "Node {node} is retired. If `kavka init` made the cluster, `kavka init --remove {node} DIRECTORY` \
+             forgets it."
+        );
         Ok(())
     }
 
@@ -118,6 +119,7 @@ impl Retirement<'_> {
             plan::assume_cancelled(&mut layout, &facts);
             let plan = planner::plan(&layout, &self.drain.wishes);
             objections.extend(plan::objection_to_drain(&layout, &plan, self.node));
+            objections.extend(plan::objection_to_racks(&facts, &plan, self.consent));
             // A drain that is carried out shows its own plan.
             if plan.refusal.is_none() && !self.call.flags.has("execute") {
                 self.drain.show(&layout, &plan);

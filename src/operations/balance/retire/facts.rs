@@ -9,14 +9,13 @@ use tokio::time::Instant;
 use super::plan::{self, Facts, HeldPartition, Vote};
 use crate::survey;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata};
-use kavka_concepts::{ConfigResource, TopicPartition};
+use kavka_concepts::TopicPartition;
 use kavka_shell::ToolResult;
 use kavka_shell::permissions::may_describe_all_topics;
 
 /// Each node fetches the metadata log about twice a second, and finds a new leader within this time.
 pub(super) const SILENCE: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-pub(super) const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
 
 pub(super) async fn gather(cluster: &Cluster, node: i32) -> ToolResult<Facts> {
     let (is_running, (vote, mut nodes)) = try_join(is_running(cluster, node), vote_of(cluster, node)).await?;
@@ -47,12 +46,16 @@ pub(super) async fn gather(cluster: &Cluster, node: i32) -> ToolResult<Facts> {
     Ok(Facts {
         node,
         is_running,
-        has_auto_join: vote.is_some() && has_auto_join(cluster, &metadata, node).await,
         vote,
         partitions,
         unfenced,
         registered,
         nodes,
+        racks: registrations
+            .nodes
+            .iter()
+            .map(|it| (it.node.id, it.node.rack.clone()))
+            .collect(),
         may_hold_hidden_topics: false,
         // Apache Kafka's controller gives no report.
         controller_clears_configs: report.is_some(),
@@ -104,20 +107,6 @@ async fn vote_of(cluster: &Cluster, node: i32) -> ClusterResult<(Option<Vote>, B
         others: others.collect(),
     };
     Ok((Some(vote), ids))
-}
-
-/// Only a broker can be asked. Of any other controller, the run learns it by trying.
-async fn has_auto_join(cluster: &Cluster, metadata: &Metadata, node: i32) -> bool {
-    let Some(broker) = metadata.brokers.iter().find(|broker| broker.id == node) else {
-        return false;
-    };
-    let broker = cluster
-        .with_timeouts(SILENCE, SILENCE)
-        .only_at(broker.address.clone());
-    let resources = [ConfigResource::broker(node)];
-    let described = broker.describe_configs(&resources, Some(&[AUTO_JOIN])).await;
-    let mut entries = described.unwrap_or_default().into_values().flatten().flatten();
-    entries.any(|entry| entry.value.as_deref() == Some("true"))
 }
 
 async fn held_partitions(cluster: &Cluster, metadata: &Metadata, node: i32) -> Vec<HeldPartition> {

@@ -1,6 +1,6 @@
 //! Decides which steps are left of a retirement, and what speaks against them. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::executor::schedule::has_old_copy;
 use crate::layout::{Layout, PartitionLayout};
@@ -13,8 +13,6 @@ pub(super) struct Facts {
     pub(super) is_running: bool,
     /// It is `None` if the node is no voter.
     pub(super) vote: Option<Vote>,
-    /// It is false if the node does not tell.
-    pub(super) has_auto_join: bool,
     /// The partitions that name the node as a replica, by name.
     pub(super) partitions: Vec<HeldPartition>,
     pub(super) may_hold_hidden_topics: bool,
@@ -27,6 +25,8 @@ pub(super) struct Facts {
     pub(super) registered: BTreeSet<i32>,
     /// Those, and the voters.
     pub(super) nodes: BTreeSet<i32>,
+    /// The rack of each registered broker. Those without one count as one rack.
+    pub(super) racks: BTreeMap<i32, Option<String>>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -59,6 +59,7 @@ pub(super) struct HeldPartition {
 pub(super) struct Consent {
     pub(super) to_loss: bool,
     pub(super) to_weaker_quorum: bool,
+    pub(super) to_fewer_racks: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,6 +88,8 @@ pub(super) enum Objection {
     LastBroker,
     TooFewBrokers(String),
     NoRoom(TopicPartition),
+    /// So many partitions would be in fewer racks, and this is the first.
+    FewerRacks(usize, TopicPartition),
     LastCopies,
     /// A new replica could not fetch past the damage that ends at this offset, so the drain would never end.
     Unreadable(TopicPartition, i64),
@@ -129,7 +132,7 @@ impl Facts {
 
     /// A voter that this run has removed already must have asked for its vote again.
     fn rejoins(&self, taken: &BTreeSet<Step>) -> bool {
-        self.is_running && (self.has_auto_join || taken.contains(&Step::LeaveQuorum))
+        self.is_running && taken.contains(&Step::LeaveQuorum)
     }
 
     /// The partitions of which the node may have records that no other broker can serve. A leader has all
@@ -242,6 +245,21 @@ pub(super) fn objection_to_drain(layout: &Layout, plan: &Plan, node: i32) -> Opt
         .filter(|it| it.leader.is_some() && !it.is_moving());
     let stuck = movable.find(|it| it.brokers().contains(&node) && !planned.contains(&it.name))?;
     Some(Objection::NoRoom(stuck.name.clone()))
+}
+
+/// The partitions do without the rack of a broker that is down already, so its moves can only help them.
+pub(super) fn objection_to_racks(facts: &Facts, plan: &Plan, consent: Consent) -> Option<Objection> {
+    if consent.to_fewer_racks || !facts.unfenced.contains(&facts.node) {
+        return None;
+    }
+    let racks =
+        |brokers: &[i32]| BTreeSet::from_iter(brokers.iter().filter_map(|id| facts.racks.get(id))).len();
+    let mut narrowed = plan
+        .changes
+        .iter()
+        .filter(|it| racks(&it.after) < racks(&it.before));
+    let first = narrowed.next()?.partition.clone();
+    Some(Objection::FewerRacks(1 + narrowed.count(), first))
 }
 
 #[cfg(test)]

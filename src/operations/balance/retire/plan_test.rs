@@ -9,6 +9,7 @@ use crate::test_support::{GIB, broker, partition};
 const ALL: Consent = Consent {
     to_loss: true,
     to_weaker_quorum: true,
+    to_fewer_racks: true,
 };
 
 /// Node 1 runs with both roles among four brokers and `voters` voters, and has one replica.
@@ -59,10 +60,8 @@ fn voter_leaves_when_the_quorum_loses_least() {
     );
     let after_stop = [Drain, ClearConfigs, AwaitStop, LeaveQuorum, Unregister];
     assert_eq!(steps(&facts, &[LeaveQuorum].into()), after_stop);
-    facts.has_auto_join = true;
-    assert_eq!(first_steps(&facts), after_stop);
     facts.controller_clears_configs = true;
-    assert_eq!(first_steps(&facts), [Drain, AwaitStop, LeaveQuorum, Unregister]);
+    assert_eq!(first_steps(&facts), [Drain, LeaveQuorum, AwaitStop, Unregister]);
     assert_eq!(first_steps(&dead(4, &[])), [LeaveQuorum, Drain, Unregister]);
 }
 
@@ -103,10 +102,8 @@ fn quorum_is_judged_by_the_voters_that_are_up() {
 
 #[test]
 fn voter_that_rejoins_is_not_stopped_if_the_majority_needs_it() {
-    for mut facts in [running(2, &[]), running(4, &[2])] {
+    for facts in [running(2, &[]), running(4, &[2])] {
         assert_eq!(objections(&facts, &[LeaveQuorum].into(), ALL), [StopEndsQuorum]);
-        facts.has_auto_join = true;
-        assert_eq!(first_objections(&facts, ALL), [StopEndsQuorum]);
     }
 }
 
@@ -204,4 +201,27 @@ fn drain_that_cannot_end_is_refused() {
         ..running(4, &[])
     };
     assert_eq!(first_objections(&alone, ALL), [LastBroker]);
+}
+
+#[test]
+fn losing_a_rack_needs_consent() {
+    let objection = |mut facts: Facts, racks: [i32; 4], replicas: &[i32], consent| {
+        let brokers = Vec::from_iter(
+            (1..)
+                .zip(racks)
+                .map(|(id, rack)| broker(id, Some(rack), &[9 * GIB])),
+        );
+        facts.racks = brokers.iter().map(|it| (it.id, it.rack.clone())).collect();
+        let mut wishes = Wishes::default();
+        wishes.drain.brokers.insert(1);
+        let layout = Layout::new(brokers, vec![partition("t", 0, GIB, replicas)]);
+        objection_to_racks(&facts, &planner::plan(&layout, &wishes), consent)
+    };
+    let (up, none, alone) = (|| running(4, &[]), Consent::default(), [1, 2, 3, 3]);
+    let expected = Objection::FewerRacks(1, TopicPartition::new("t", 0));
+    assert_eq!(objection(up(), alone, &[1, 2, 3], none), Some(expected));
+    assert_eq!(objection(up(), alone, &[1, 2, 3], ALL), None);
+    assert_eq!(objection(dead(4, &[]), alone, &[1, 2, 3], none), None);
+    assert_eq!(objection(up(), alone, &[1, 2], none), None);
+    assert_eq!(objection(up(), [1, 2, 3, 1], &[1, 2, 3], none), None);
 }

@@ -20,7 +20,7 @@ const DYNAMIC_BROKER_CONFIG: i8 = 2;
 pub(super) async fn leave_quorum(call: &Call, cluster: &Cluster, facts: &Facts) -> ToolResult {
     let voters = cluster.describe_quorum().await?.partition.current_voters;
     if let Some(voter) = voters.iter().find(|voter| voter.replica_id.0 == facts.node) {
-        let removal = cluster.remove_voter(facts.node, voter.replica_directory_id).await;
+        let removal = cluster.retire_voter(facts.node, voter.replica_directory_id).await;
         was_there(removal, ErrorCode::VoterNotFound)?;
     }
     say!(call, "Node {} has left the quorum.", facts.node);
@@ -47,8 +47,8 @@ pub(super) async fn clear_configs(cluster: &Cluster, node: i32) -> ToolResult {
     Ok(())
 }
 
-/// Returns true if the node was registered in either role. The broker goes last, because a repeat can still
-/// see that registration.
+/// Returns true if the node was registered in either role, or retired. The broker goes last, because a repeat
+/// can still see that registration.
 pub(super) async fn unregister(
     call: &Call,
     cluster: &Cluster,
@@ -67,11 +67,15 @@ pub(super) async fn unregister(
         }
         result => was_there(result, ErrorCode::ControllerIdNotRegistered)?,
     };
-    let was_broker = was_there(
-        cluster.unregister_broker(node).await,
-        ErrorCode::BrokerIdNotRegistered,
-    )?;
-    Ok(was_controller || was_broker)
+    match cluster.retire_node(node).await {
+        Err(error) if error.code() == ErrorCode::BrokerIdNotRegistered => return Ok(was_controller),
+        Ok(false) => call.out.note(&format!(
+            "The active controller cannot keep a retired node out. Never start node {node} again."
+        )),
+        Ok(true) => {}
+        Err(error) => return Err(error.into()),
+    }
+    Ok(true)
 }
 
 fn was_there(removal: ClusterResult<()>, absent: ErrorCode) -> ClusterResult<bool> {

@@ -2,7 +2,6 @@
 
 use serde_json::{Value, json};
 
-use super::facts::AUTO_JOIN;
 use super::plan::{Facts, HeldPartition, Objection, Step};
 use crate::advice;
 use kavka_shell::units::{counted, listed};
@@ -58,9 +57,6 @@ fn instruction(facts: &Facts, step: Step) -> String {
             "Move {} to other brokers",
             counted(count(HeldPartition::is_to_drain), "replica")
         ),
-        Step::LeaveQuorum if facts.has_auto_join => {
-            "Take it out of the quorum, which it would join again while it runs".to_owned()
-        }
         Step::LeaveQuorum => "Take it out of the quorum".to_owned(),
         Step::ClearConfigs => {
             "Delete its cordon and its throttle, which a later node would inherit".to_owned()
@@ -96,8 +92,8 @@ pub(super) fn refusal(facts: &Facts, objection: &Objection) -> String {
         ),
         Objection::StopEndsQuorum => format!(
             "Do not stop node {node} for good: it joins the quorum again while it runs, and the other voters \
-             that are up are no majority. Start another voter, or restart it with {AUTO_JOIN}=false, \
-             and run this again."
+             that are up are no majority. Start another voter, or restart it with \
+             controller.quorum.auto.join.enable=false, and run this again."
         ),
         Objection::WeakerQuorum => format!(
             "Without node {node}, the quorum would survive fewer failures. Add another controller first, or \
@@ -108,6 +104,11 @@ pub(super) fn refusal(facts: &Facts, objection: &Objection) -> String {
         }
         Objection::TooFewBrokers(cause) => advice::too_few_brokers(cause),
         Objection::NoRoom(name) => format!("No other broker can take {name}. Add a broker or a disk first."),
+        Objection::FewerRacks(count, first) => format!(
+            "Without node {node}, {} would be in fewer racks, such as {first}. Add a broker with room to its \
+             rack first, or give --accept-fewer-racks.",
+            counted(*count, "partition")
+        ),
         Objection::LastCopies => format!(
             "Node {node} may have the last copy of records. Start the brokers that are down and see \
              `kavka status`, or give those records up with --accept-loss."

@@ -7,6 +7,7 @@
 //! directories               which log directory holds each replica
 //! maintenance               takes the leaderships from a broker for a time
 //! slow_disks                chooses a broker for that, because its syncs are slow
+//! retirement                keeps a retired node out until it is admitted
 //! registration              the task by which a standby registers with the active controller
 //! ```
 //!
@@ -24,4 +25,5 @@ pub mod heartbeats;
 pub(super) mod liveness;
 pub(super) mod maintenance;
 pub(super) mod registration;
+mod retirement;
 mod slow_disks;

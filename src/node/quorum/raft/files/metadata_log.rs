@@ -21,8 +21,10 @@ use bytes::Bytes;
 use kavka_io::clock::MonotonicMs;
 use parking_lot::Mutex;
 
+use super::control::ControlRecord;
 use super::records::{self, DecodedBatch, MAX_BATCH_SIZE_BYTES};
 use super::snapshot::{SnapshotFileName, SnapshotReader, deleted_path, snapshot_path};
+use crate::machine::comparison::BatchMark;
 use crate::machine::node::LogView;
 use crate::machine::rpc::{SnapshotFetch, SnapshotSlice};
 use crate::machine::voters::QuorumHistory;
@@ -209,6 +211,49 @@ impl MetadataLog {
         }
     }
 
+    /// True if records from `offset` on are committed, none of them changes the metadata or the voters, and
+    /// the node can do without the snapshots that cover them.
+    pub fn has_only_idle_commits_from(
+        &self,
+        mut offset: i64,
+        high_watermark: Option<i64>,
+    ) -> Result<bool, RaftError> {
+        let committed = self.committed_end(high_watermark).unwrap_or(0);
+        let has_earlier_state = self.log.log_start_offset() == 0
+            || self.earliest_snapshot_id().is_some_and(|id| id.offset <= offset);
+        if offset >= committed || !has_earlier_state {
+            return Ok(false);
+        }
+        while offset < committed {
+            let batches = self.whole_batches(offset)?.into_iter();
+            for (header, batch) in batches.take_while(|(header, _)| header.base_offset < committed) {
+                let batch = records::decode_batch(header, &batch).map_err(|reason| self.corrupt(reason))?;
+                let is_idle = batch
+                    .records
+                    .iter()
+                    .all(|it| matches!(it, MetadataRecord::NoOp(_)))
+                    && batch
+                        .control_records
+                        .iter()
+                        .all(|it| matches!(it, ControlRecord::LeaderChange { .. }));
+                if !is_idle {
+                    return Ok(false);
+                }
+                offset = header.next_offset();
+            }
+        }
+        Ok(true)
+    }
+
+    pub fn remove_snapshots_after(&self, offset: i64) -> Result<(), RaftError> {
+        while let Some(id) = self.latest_snapshot_id().filter(|id| id.offset > offset) {
+            self.remove_file(&snapshot_path(&self.dir, id))?;
+            self.snapshots.lock().remove(&id);
+        }
+        let synced = self.disk.sync_dir(&self.dir);
+        synced.map_err(|error| RaftError::io("syncing", &self.dir, error))
+    }
+
     fn committed_end(&self, high_watermark: Option<i64>) -> Option<i64> {
         high_watermark.max(self.latest_snapshot_id().map(|id| id.offset))
     }
@@ -220,8 +265,7 @@ impl MetadataLog {
             .is_some_and(|committed| self.disk.exists(&saved(committed)))
     }
 
-    /// Logs are compared only by epoch and offset. So a node that is restarted after that failure may take
-    /// the new leader's log for the continuation of its own, or replace its own with a snapshot.
+    /// A node that is restarted after that failure may replace its log with a snapshot of the new leader.
     pub(crate) fn save_copy(&self, committed: i64) {
         let save = || save_as_stray(&*self.disk, self.log.log_dir().path(), committed);
         // A snapshot that is being written can change its name during the first attempt.
@@ -738,6 +782,22 @@ impl LogView for MetadataLog {
             .keys()
             .copied()
             .find(|id| id.offset >= start)
+    }
+
+    fn batch_before(&self, offset: i64) -> Option<BatchMark> {
+        let start = self.log.log_start_offset();
+        let header = (offset > start).then(|| self.header_at(offset - 1).ok())??;
+        let epoch_before = match header.base_offset {
+            0 => 0,
+            base if base > start => self.log.epoch_for_offset(base - 1)?,
+            base => self.earliest_snapshot_id().filter(|id| id.offset == base)?.epoch,
+        };
+        Some(BatchMark {
+            before: OffsetAndEpoch::new(header.base_offset, epoch_before),
+            end: OffsetAndEpoch::new(header.next_offset(), header.partition_leader_epoch),
+            crc: header.crc,
+            size: header.size_in_bytes(),
+        })
     }
 }
 

@@ -9,10 +9,8 @@
 //! A lower value is as true as a higher one. So a file is overwritten in place and synced only now and then,
 //! and a content that is torn or damaged counts as none.
 //!
-//! The committed offset guards a last copy of the log only for a while, because logs are compared by epoch
-//! and offset alone. A node follows a leader that began with an empty log once that log is longer than its
-//! own in the epoch of its last record, or once the leader sends a snapshot that reaches the committed
-//! offset.
+//! The committed offset guards a last copy of the log only until the new leader has deleted the start of its
+//! own. The two can then no longer be compared, and the node takes a snapshot that reaches this offset.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use super::comparison::Comparison;
 use super::node::{LogView, Output, RaftNode};
 use super::outbox::RequestPurpose;
 use super::probation::NO_REPLICA_ID;
@@ -27,6 +28,20 @@ const FETCH_MAX_WAIT_MS: i64 = 500;
 const RECONNECT_PATIENCE_MS: i64 = 250;
 /// The leader answers a fetch with this wait at once.
 const NO_WAIT_MS: i64 = 0;
+
+/// `leader_end` is where the last epoch that may be common ends at the leader. If this log lacks that epoch,
+/// the result is the end of the epoch before, and the next fetch checks again.
+pub(super) fn common_end(leader_end: OffsetAndEpoch, log: &dyn LogView) -> i64 {
+    let local_end = log.end_offset_for_epoch(leader_end.epoch);
+    // Epoch 0 never has a leader, so there is no end of it in this log to compare with.
+    if leader_end.epoch == 0 {
+        leader_end.offset.min(log.end_offset().offset)
+    } else if local_end.epoch == leader_end.epoch {
+        leader_end.offset.min(local_end.offset)
+    } else {
+        local_end.offset
+    }
+}
 
 impl RaftNode {
     /// Asks all bootstrap servers and voters at once, so that a silent one delays nothing.
@@ -56,7 +71,9 @@ impl RaftNode {
         };
         let (contact, download) = (state.contact, state.download);
         let is_named_now = self.ask_for_epochs(log);
+        let compared = self.batch_to_compare(log);
         self.send(RequestPurpose::Replicate, endpoint, |node| match download {
+            _ if let Some(batch) = compared => RaftRequest::Fetch(batch.ask(node.fetch(NO_WAIT_MS, log))),
             Some((snapshot_id, position)) => RaftRequest::FetchSnapshot(SnapshotFetch {
                 cluster_id: node.cluster_id(),
                 replica: node.fetching_replica(),
@@ -98,7 +115,7 @@ impl RaftNode {
         }
     }
 
-    pub(super) fn on_fetch_failed(&mut self, result: &SendResult) {
+    pub(super) fn on_fetch_failed(&mut self, result: &SendResult, log: &dyn LogView) {
         let QuorumRole::Follower(state) = &mut self.role else {
             return;
         };
@@ -109,6 +126,10 @@ impl RaftNode {
         ) {
             state.download = None;
             return;
+        }
+        // A sole voter leads on with a damaged batch, which this node does not need.
+        if let (Some(ErrorCode::UnknownServerError), Comparison::Of(own)) = (error, state.comparison) {
+            return self.give_up_comparison(own.end.offset, log);
         }
         let is_peer_gone = matches!(result, Err(SendFailure::PeerGone));
         if state.contact == LeaderContact::Alive && is_peer_gone {
@@ -148,6 +169,9 @@ impl RaftNode {
         // `on_replicated` decides this anew once the fetched records are appended.
         state.is_caught_up = false;
         match response {
+            RaftResponse::Fetch(answer) if let Comparison::Of(own) = state.comparison => {
+                self.on_compared(own, &answer, log)
+            }
             RaftResponse::Fetch(answer) => match answer.content {
                 FetchContent::Records(batches) => self.output(Output::AppendFetched {
                     batches,
@@ -173,18 +197,8 @@ impl RaftNode {
         }
     }
 
-    /// `leader_end` is where the last epoch that may be common ends at the leader. If this log lacks that
-    /// epoch, it is cut to the end of the epoch before, and the next fetch checks again.
     fn truncate(&mut self, leader_end: OffsetAndEpoch, log: &dyn LogView) {
-        let local_end = log.end_offset_for_epoch(leader_end.epoch);
-        // Epoch 0 never has a leader, so there is no end of it in this log to compare with.
-        let end_offset = if leader_end.epoch == 0 {
-            leader_end.offset.min(log.end_offset().offset)
-        } else if local_end.epoch == leader_end.epoch {
-            leader_end.offset.min(local_end.offset)
-        } else {
-            local_end.offset
-        };
+        let end_offset = common_end(leader_end, log);
         Arc::make_mut(&mut self.quorum).truncate_to(end_offset);
         self.output(Output::Truncate { end_offset });
     }

@@ -2,13 +2,14 @@
 //!
 //! It reads the log through [`LogView`] and changes nothing but itself. The driver executes the outputs in
 //! order, each only after the previous one has succeeded. This file holds the state and dispatches the
-//! inputs; the rules are in `election.rs`, `follower.rs`, `leader.rs` and `voter_changes.rs`.
+//! inputs; the rules are in the files beside it.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use kavka_io::clock::MonotonicMs;
 
+use super::comparison::BatchMark;
 use super::leader::ParkedFetch;
 use super::outbox::{Lane, Outbox, RequestPurpose};
 use super::probation::Probation;
@@ -43,6 +44,8 @@ pub(crate) trait LogView {
     fn end_offset_for_epoch(&self, epoch: i32) -> OffsetAndEpoch;
     fn latest_snapshot_id(&self) -> Option<OffsetAndEpoch>;
     fn earliest_snapshot_id(&self) -> Option<OffsetAndEpoch>;
+    /// The batch that holds the record before `offset`, if the log has it.
+    fn batch_before(&self, offset: i64) -> Option<BatchMark>;
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,6 +107,10 @@ pub enum Output {
     Truncate {
         end_offset: i64,
     },
+    /// Like `Truncate`, but the leader is known to have the same records below this offset.
+    Rewind {
+        end_offset: i64,
+    },
     /// Add a slice to the download. `Input::SnapshotDownloaded` follows the last one.
     WriteSnapshotSlice(SnapshotSlice),
     /// Empty the log, so that it starts where this snapshot ends.
@@ -154,6 +161,8 @@ pub(crate) struct RaftNode {
     pub(crate) probation: Option<Probation>,
     /// True if, before this start, a leader has lacked what this node had last seen committed.
     pub(crate) has_last_copy: bool,
+    /// The node that the next round of requests tells of this node's epoch.
+    pub(super) peer_in_earlier_epoch: Option<RaftEndpoint>,
     outputs: Vec<Output>,
     /// What the last `Output::LeaderChanged` has said.
     announced: LeaderAndEpoch,
@@ -184,6 +193,7 @@ impl RaftNode {
             shutting_down: false,
             probation: None,
             has_last_copy: false,
+            peer_in_earlier_epoch: None,
             outputs: Vec::new(),
             announced: LeaderAndEpoch::UNKNOWN,
         }
@@ -253,6 +263,7 @@ impl RaftNode {
         if self.shutting_down {
             return;
         }
+        self.announce_epoch();
         match self.role {
             QuorumRole::Unattached | QuorumRole::Resigned { .. } => self.look_for_leader(log),
             QuorumRole::Follower(_) => {
@@ -307,7 +318,8 @@ impl RaftNode {
             && let Some((error, leader)) = response.error_and_leader()
         {
             self.note_epoch_of(&lane.1, leader.epoch);
-            let has_new_role = self.adopt_leader(leader.clone(), log);
+            let has_new_role = self.adopt_leader(leader.clone(), log)
+                || self.outbid_forgotten_election(&lane.1, leader, log);
             if has_new_role {
                 // The answer named a new leader or epoch. The rest of it belongs to the old role.
                 return;
@@ -327,11 +339,11 @@ impl RaftNode {
         let now_ms = self.now.monotonic_ms;
         match (*purpose, result) {
             (RequestPurpose::Replicate, Ok(response)) if succeeded => self.on_fetched(response, log),
-            (RequestPurpose::Replicate, result) => self.on_fetch_failed(&result),
+            (RequestPurpose::Replicate, result) => self.on_fetch_failed(&result, log),
             (RequestPurpose::FindLeader, Ok(RaftResponse::Fetch(answer))) => {
                 self.correct_leader_endpoints(&answer.leader)
             }
-            (RequestPurpose::FindLeader, _) => {}
+            (RequestPurpose::FindLeader | RequestPurpose::AnnounceEpoch, _) => {}
             (RequestPurpose::Vote { voter_id }, result) => self.on_vote_answer(voter_id, &result, log),
             // A voter that answers but does not fetch is told again only after a whole period.
             (RequestPurpose::BeginEpoch, Ok(_)) => self

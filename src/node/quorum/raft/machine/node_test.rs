@@ -85,6 +85,10 @@ impl LogView for TestLog {
     fn earliest_snapshot_id(&self) -> Option<OffsetAndEpoch> {
         self.snapshots.first().copied()
     }
+
+    fn batch_before(&self, _: i64) -> Option<BatchMark> {
+        None
+    }
 }
 
 fn config() -> RaftConfig {

@@ -23,6 +23,8 @@ pub(crate) enum RequestPurpose {
     Vote {
         voter_id: i32,
     },
+    /// A pre-vote that is only sent so that its receiver learns the epoch.
+    AnnounceEpoch,
     BeginEpoch,
     EndEpoch {
         voter_id: i32,

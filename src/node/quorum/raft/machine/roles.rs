@@ -15,6 +15,7 @@
 
 use std::collections::BTreeMap;
 
+use super::comparison::Comparison;
 use super::replica_progress::LeaderState;
 use super::voters::{ReplicaKey, VoterSet};
 use crate::OffsetAndEpoch;
@@ -76,6 +77,7 @@ pub(crate) enum LeaderContact {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct FollowerState {
     pub contact: LeaderContact,
+    pub comparison: Comparison,
     /// The snapshot that is being downloaded, and the position of its next byte.
     pub download: Option<(OffsetAndEpoch, i64)>,
     /// True if the log reached the leader's high watermark with the last fetch.

@@ -4,6 +4,7 @@
 //! and commits. The locks are never held together or during I/O.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{SendError, SyncSender};
 
 use parking_lot::Mutex;
@@ -42,6 +43,8 @@ pub(crate) struct RaftShared {
     /// Whether this node has ever seen a quorum, which decides whether a new one may be founded. The driver
     /// sets it from the files at the start, and when another node's fetch shows that there was a quorum.
     pub(super) past: Mutex<QuorumPast>,
+    /// True once auto-join has been switched on after the start.
+    pub(super) joins: AtomicBool,
     pub(crate) log: Arc<MetadataLog>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) commands: SyncSender<RaftCommand>,
@@ -355,6 +358,12 @@ impl RaftClient {
         writer.freeze(now_ms())?;
         log.note_snapshot(id)?;
         Ok(true)
+    }
+
+    /// Has the effect of `RaftConfig::auto_join` from now on.
+    pub fn enable_auto_join(&self) {
+        self.shared.joins.store(true, Ordering::Relaxed);
+        self.try_send(RaftCommand::Wake);
     }
 
     /// Gives up the leadership of `epoch` (nothing happens if it is over already).

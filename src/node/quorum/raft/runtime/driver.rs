@@ -14,6 +14,7 @@ mod serving;
 use std::collections::{HashMap, VecDeque};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
@@ -64,7 +65,7 @@ pub struct RaftDriver {
     commands: Receiver<RaftCommand>,
     node: RaftNode,
     quorum_state: QuorumStateFile,
-    /// An offset below which this node has seen every record committed. No truncation may go below it.
+    /// An offset below which this node has seen every record committed. Only `rewind` goes below it.
     committed: OffsetFile,
     /// Only a controller has it, since a plain broker need not sync.
     synced: Option<OffsetFile>,
@@ -121,6 +122,7 @@ impl RaftDriver {
                 true => QuorumPast::Blank(node.local),
                 false => QuorumPast::Member,
             }),
+            joins: AtomicBool::new(false),
             log,
             clock,
             commands: sender,
@@ -193,6 +195,7 @@ impl RaftDriver {
         if let Some(stored) = self.stored.take() {
             self.step(Input::Start(stored))?;
         }
+        self.node.config.auto_join |= self.shared.joins.load(Ordering::Relaxed);
         self.retry_blocked_outputs()?;
         let handled = self.handle_queued_commands()?;
         self.step(Input::Tick)?;

@@ -23,7 +23,7 @@ use crate::sessions::idle_fetches::{IdleFetches, IdleFetchesGuard, LastRequestTi
 use kavka_io::clock::MonotonicMs;
 use kavka_log::LogOffsetMetadata;
 use kavka_metadata::partition::{NO_LEADER, PartitionRegistration, directory_id, is_reassignment_due};
-use kavka_metadata::{Avoidance, ClusterImage};
+use kavka_metadata::{Avoidance, ClusterImage, MetadataImage};
 
 /// Fetch requests before version 15 do not carry the follower's broker epoch.
 pub(crate) const UNKNOWN_BROKER_EPOCH: i64 = -1;
@@ -550,15 +550,17 @@ impl PartitionState {
     }
 
     /// The follower that a consumer in `rack` should read from (Kafka's `RackAwareReplicaSelector`): the most
-    /// advanced in-sync one in that rack that has the offset. `None` means the leader.
+    /// advanced in-sync one in that rack that has the offset and is not in maintenance. `None` means the
+    /// leader.
     pub fn preferred_read_replica(
         &self,
         rack: &str,
         fetch_offset: i64,
-        cluster: &ClusterImage,
+        image: &MetadataImage,
     ) -> Option<i32> {
         let is_in_rack = |id| {
-            cluster
+            image
+                .cluster
                 .alive_broker(id)
                 .is_some_and(|broker| broker.rack.as_deref() == Some(rack))
         };
@@ -568,6 +570,7 @@ impl PartitionState {
         self.followers
             .iter()
             .filter(|follower| self.isr.contains(&follower.replica_id) && is_in_rack(follower.replica_id))
+            .filter(|follower| !image.configs.in_maintenance().contains(&follower.replica_id))
             .filter(|follower| {
                 (follower.log_start_offset..=follower.log_end.message_offset).contains(&fetch_offset)
             })

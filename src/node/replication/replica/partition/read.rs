@@ -165,7 +165,7 @@ impl Partition {
     }
 
     /// A consumer that names its rack stays with the follower to which it was sent for five minutes, unless
-    /// it gets an error. So a follower that gets no new records must give it one.
+    /// it gets an error. So a follower that gets no new records, or is in maintenance, must give it one.
     #[inline]
     fn state_for_fetch(
         &self,
@@ -175,10 +175,19 @@ impl Partition {
         let needs_leader = params.is_from_follower() || !params.allow_follower;
         let state = self.checked_state(request.current_leader_epoch, needs_leader)?;
         let is_consumer = params.replica_id == FetchParams::ORDINARY_CONSUMER_ID;
-        if !state.is_leader() && is_consumer && self.has_dropped_out(&state) {
+        if !state.is_leader() && is_consumer && (self.has_dropped_out(&state) || self.is_in_maintenance()) {
             return Err(self.not_leader());
         }
         Ok(state)
+    }
+
+    fn is_in_maintenance(&self) -> bool {
+        self.context
+            .metadata
+            .load()
+            .configs
+            .in_maintenance()
+            .contains(&self.context.node_id)
     }
 
     /// On a full disk, a replica outside the ISR has nothing to withdraw from, and one within it may be
@@ -203,7 +212,7 @@ impl Partition {
             return None;
         }
         let rack = params.rack.as_deref()?;
-        state.preferred_read_replica(rack, request.fetch_offset, &self.context.metadata.load().cluster)
+        state.preferred_read_replica(rack, request.fetch_offset, &self.context.metadata.load())
     }
 
     fn fetch_for_follower(

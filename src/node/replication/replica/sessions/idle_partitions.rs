@@ -38,7 +38,7 @@ use crate::waiting::delayed_fetch::{FetchWork, FetchedPartition};
 use crate::waiting::purgatory::{ChangedPartitions, ForwardingGuard, Waiter, WatchGuard};
 use crate::{FetchParams, ReplicaError, ReplicaManager};
 use kavka_collections::shared_map::SharedMap;
-use kavka_metadata::{BrokerRegistration, MetadataImage};
+use kavka_metadata::{BrokerRegistration, ConfigsImage, MetadataImage};
 use kavka_security::Principal;
 use kavka_security::acl::AccessControlEntry;
 
@@ -70,6 +70,8 @@ struct SessionAccess {
     acls: SharedMap<Uuid, Arc<AccessControlEntry>>,
     /// They tell whether a follower has restarted, and which replica is in a consumer's rack.
     brokers: Arc<BTreeMap<i32, Arc<BrokerRegistration>>>,
+    /// They tell which brokers are in maintenance, and so serve no consumer as followers.
+    configs: ConfigsImage,
 }
 
 impl SessionReader {
@@ -81,6 +83,7 @@ impl SessionReader {
                 address: sender.address,
                 acls: sender.image.acls.by_id.clone(),
                 brokers: sender.image.cluster.brokers.clone(),
+                configs: sender.image.configs.clone(),
             }),
         }
     }
@@ -96,7 +99,8 @@ impl SessionReader {
             && params.rack == other.rack;
         let is_same_client = (&access.principal, access.address) == (sender.principal, sender.address);
         let has_same_metadata = Arc::ptr_eq(&access.brokers, &sender.image.cluster.brokers)
-            && access.acls.is_clone_of(&sender.image.acls.by_id);
+            && access.acls.is_clone_of(&sender.image.acls.by_id)
+            && (other.is_from_follower() || access.configs.is_clone_of(&sender.image.configs));
         is_same_replica && reads_alike && is_same_client && has_same_metadata
     }
 }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::{codes_by, joined, on, value};
+use crate::cluster::unregister_broker::admitted_node;
 use crate::pipeline::auditing::{Audited, Deeds};
 use crate::request::activity_request;
 use kavka_concepts::activity::changes::ResourceKind::{Feature, Node, User};
@@ -13,6 +14,7 @@ use kavka_protocol::messages::{
     AddRaftVoterRequest, DescribeClusterRequest, RemoveRaftVoterRequest, UnregisterBrokerRequest,
     UnregisterControllerRequest, UpdateFeaturesRequest,
 };
+use kavka_protocol::private_tags::RETIRE_TAG;
 
 impl Audited for UpdateFeaturesRequest {
     fn report(&self, response: &Self::Response, deeds: &mut Deeds) {
@@ -37,8 +39,12 @@ impl Audited for UpdateFeaturesRequest {
 
 impl Audited for UnregisterBrokerRequest {
     fn report(&self, response: &Self::Response, deeds: &mut Deeds) {
-        let id = self.broker_id.0.to_string();
-        deeds.add("unregister broker", on(Node, &id), [], Some(&response.error_code));
+        let (action, id) = match admitted_node(self) {
+            Some(id) => ("admit node", id),
+            None if self.unknown_tagged_fields.contains_key(&RETIRE_TAG) => ("retire node", self.broker_id.0),
+            None => ("unregister broker", self.broker_id.0),
+        };
+        deeds.add(action, on(Node, &id.to_string()), [], Some(&response.error_code));
     }
 }
 

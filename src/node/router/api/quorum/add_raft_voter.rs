@@ -16,6 +16,13 @@ pub async fn handle(
     request: AddRaftVoterRequest,
 ) -> Result<Reply<AddRaftVoterResponse>, ApiError> {
     context.authorize(AclOperation::Alter, ResourceType::Cluster, CLUSTER_NAME)?;
+    // Any other node leaves the answer to raft, which refuses it there.
+    let raft = &context.broker.raft;
+    if raft.leader_and_epoch().is_leader(raft.node_id()) {
+        context
+            .controller()?
+            .check_may_vote(request.voter_id, request.voter_directory_id)?;
+    }
     let add = AddVoter {
         cluster_id: request.cluster_id.as_deref().map(str::to_owned),
         timeout_ms: request.timeout_ms,

@@ -3,6 +3,7 @@
 use super::quorum_messages::change_voters;
 use crate::{ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
+use kavka_protocol::private_tags::RETIRE_TAG;
 use kavka_protocol::{ApiError, StrBytes};
 use kavka_raft::ReplicaKey;
 use kavka_raft::machine::rpc::{RaftRequest, RemoveVoter};
@@ -17,6 +18,18 @@ pub async fn handle(
         cluster_id: request.cluster_id.as_deref().map(str::to_owned),
         voter: ReplicaKey::new(request.voter_id, request.voter_directory_id),
     };
+    if request.unknown_tagged_fields.contains_key(&RETIRE_TAG)
+        && let ReplicaKey {
+            id,
+            directory_id: Some(directory),
+        } = remove.voter
+        && context.broker.raft.voters().is_voter(&remove.voter)
+    {
+        let (controller, caller) = (context.controller()?, context.for_controller_untimed());
+        controller
+            .submit(&caller, move |state, _| Ok(state.retire_voter(id, directory)))
+            .await?;
+    }
     change_voters(context, RaftRequest::RemoveVoter(remove)).await?;
     let response = RemoveRaftVoterResponse::default().with_error_message(None);
     Ok(Reply::Value(response))

@@ -151,6 +151,11 @@ impl Invariants {
         self.forgotten_topics.push(topic.to_owned());
     }
 
+    /// For a cluster whose nodes have all ended, and which uses offsets of its metadata log a second time.
+    pub fn forget_metadata(&mut self) {
+        (self.metadata, self.agreement) = Default::default();
+    }
+
     pub fn forget_all_topics(&mut self) {
         for name in Vec::from_iter(self.partitions.keys().cloned()) {
             self.forget_topic(&name.topic);

@@ -29,6 +29,7 @@ use crate::files::records::{self, MAX_BATCH_SIZE_BYTES};
 use crate::files::snapshot::PartialSnapshot;
 use crate::machine::node::{Input, LogView, Now, Output};
 use crate::machine::rpc::SnapshotSlice;
+use crate::machine::voters::QuorumHistory;
 use kavka_telemetry::{error, info, warn};
 
 const NO_SPACE_RETRY_MS: i64 = 200;
@@ -62,6 +63,7 @@ impl RaftDriver {
                 Output::Persist(_)
                     | Output::OpenEpoch { .. }
                     | Output::Truncate { .. }
+                    | Output::Rewind { .. }
                     | Output::RestartAtSnapshot(_)
                     | Output::EndProbation
             );
@@ -172,11 +174,8 @@ impl RaftDriver {
                 let result = self.write_snapshot_slice(&slice);
                 self.retry_or_fail_replication(result)?;
             }
-            Output::Truncate { end_offset } => {
-                log.check_uncommitted_from(end_offset, self.committed_offset())?;
-                self.limit_synced_to(end_offset)?;
-                self.shared.log.truncate_to(end_offset)?;
-            }
+            Output::Truncate { end_offset } => self.truncate(end_offset)?,
+            Output::Rewind { end_offset } => self.rewind(end_offset)?,
             Output::RestartAtSnapshot(id) => {
                 self.limit_synced_to(id.offset)?;
                 self.shared.log.restart_at_snapshot(id)?;
@@ -209,6 +208,35 @@ impl RaftDriver {
         Ok(())
     }
 
+    fn truncate(&mut self, end_offset: i64) -> Result<(), RaftError> {
+        self.shared
+            .log
+            .check_uncommitted_from(end_offset, self.committed_offset())?;
+        self.limit_synced_to(end_offset)?;
+        self.shared.log.truncate_to(end_offset)
+    }
+
+    /// Also cuts off committed records if they change nothing. An idle quorum commits such records all the
+    /// time, so copies of the nodes' disks from different instants differ in them.
+    fn rewind(&mut self, end_offset: i64) -> Result<(), RaftError> {
+        let log = Arc::clone(&self.shared.log);
+        if !log.has_only_idle_commits_from(end_offset, self.committed_offset())? {
+            return self.truncate(end_offset);
+        }
+        if self.node.high_watermark > Some(end_offset) {
+            return Err(RaftError::ListenersAreAhead);
+        }
+        log.remove_snapshots_after(end_offset)?;
+        self.committed.limit_to(end_offset)?;
+        self.truncate(end_offset)?;
+        info!("the leader lacks the metadata log from offset {end_offset} on, which has changed nothing");
+        // The voters may have been known only from a snapshot that is now gone.
+        let mut quorum = QuorumHistory::new(self.node.config.static_voter_set());
+        log.load_quorum_history(&mut quorum)?;
+        self.node.quorum = Arc::new(quorum);
+        Ok(())
+    }
+
     /// Writes the first batch of this node's epoch, and then accepts appends behind it.
     fn open_epoch(
         &mut self,
@@ -224,16 +252,28 @@ impl RaftDriver {
         self.step(Input::Appended { end_offset })
     }
 
+    /// A full disk may never have room for all that was fetched, so it gets a part. The high watermark follows
+    /// even if nothing fits, because only committed records can give way to a snapshot.
     fn append_fetched(&mut self, fetched: &Bytes, leader_high_watermark: i64) -> Result<(), RaftError> {
-        let batches = records::appendable_prefix(fetched, self.shared.log.end_offset(), self.node.epoch)
-            .map_err(RaftError::InvalidFetchedData)?;
-        if !batches.is_empty() {
+        let (mut offered, mut written) = (fetched.clone(), Ok(()));
+        loop {
+            let batches = records::appendable_prefix(&offered, self.shared.log.end_offset(), self.node.epoch)
+                .map_err(RaftError::InvalidFetchedData)?;
+            if batches.is_empty() {
+                break;
+            }
             let control = records::control_records(&batches).map_err(RaftError::InvalidFetchedData)?;
-            self.write(&batches, control)?;
+            written = self.write(&batches, control);
+            match &written {
+                Ok(()) => break,
+                Err(error) if error.is_no_space() => offered.truncate(batches.len() / 2),
+                Err(_) => return written,
+            }
         }
         self.step(Input::Replicated {
             leader_high_watermark,
-        })
+        })?;
+        written
     }
 
     /// Appends `batches`, and then tells the state machine of their `control` records, each with its offset.
