@@ -65,13 +65,13 @@ fn acls_outlive_a_restart_and_need_an_authorizer() {
     assert_eq!(versions.error_code, 0);
 
     node.kill();
-    node.configure(&[("authorizer.class.name", "")]);
+    node.configure(&[
+        ("authorizer.class.name", ""),
+        ("kavka.unenforced.acls.allowed", "true"),
+    ]);
     node.start_again();
     assert_eq!(produce(&node, "orders"), Ok(1));
     assert_eq!(only_read(&node), ErrorCode::SecurityDisabled);
-    wait_until("the node warns", || {
-        node.output().contains("The cluster has 1 ACL(s)")
-    });
 }
 
 #[test]

@@ -4,7 +4,9 @@ use std::os::unix::fs::PermissionsExt;
 
 use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
 use kavka_protocol::ErrorCode;
+use kavka_security::acl::{AclOperation, ResourceType};
 
+use super::acls::allow;
 use crate::setup::check::assert_check;
 use crate::setup::configs::{BROKER, DELETE, SET, alter};
 use crate::support::client::Client;
@@ -91,11 +93,11 @@ fn combined_nodes_switch_authorization_on_and_off_by_a_roll() {
 }
 
 fn add_acl(node: &Node) {
-    let printed = tool::run(
-        node.address(),
-        "acls --add --deny-principal User:app --topic cards",
+    let mut client = Client::connect(node.address());
+    assert_eq!(
+        allow(&mut client, AclOperation::Read, ResourceType::Topic, "cards"),
+        ErrorCode::None
     );
-    assert_eq!(printed.code, 0, "{printed:?}");
 }
 
 #[test]
