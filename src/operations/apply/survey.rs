@@ -86,6 +86,7 @@ pub(crate) async fn survey(cluster: &Cluster, wanted: &Description) -> ToolResul
     }
     if wanted.has(Section::Topics) || wanted.has(Section::Defaults) {
         found.read_topics(cluster, wanted).await?;
+        found.read_groups(cluster, wanted).await?;
         found.registry_topics = cluster.registry_topics().await?;
     }
     if wanted.has(Section::Quotas) {
@@ -275,6 +276,10 @@ impl Found {
             }
         }
         self.inherited = vec![inherited];
+        Ok(())
+    }
+
+    async fn read_groups(&mut self, cluster: &Cluster, wanted: &Description) -> ToolResult {
         let mut read = self.state.topics.iter();
         if read.any(|(name, topic)| !wanted.topics.contains_key(name) && has_configs_of_streams(topic)) {
             let groups = cluster

@@ -236,7 +236,7 @@ mod settings_test {
             ("groups=*", "Write '.*'"),
             ("topics=a b", "Put commas between"),
             ("+MIIEvQ=", "One line of the file is"),
-            ("topics=*-eu", "or .*-eu"),
+            ("topics=*-eu", "Write '.*-eu'"),
             ("clusters=a,b", "MirrorMaker 2"),
             ("tasks.max=1\ntopics.blacklist=a", "Is topics.exclude meant?"),
             ("topics=*", "orders.* or .*"),

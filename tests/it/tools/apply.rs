@@ -247,7 +247,7 @@ fn misspelled_guard_is_refused_unless_it_is_stored_and_then_status_names_it() {
 
     let flags = "--add --deny-principal User:a --topic cards-. --resource-pattern-type prefixed";
     run(&format!("kafka-acls.sh {flags}"), 0, "");
-    Operator::at(&node).sees("setting", "\"cards-.\" does not do what it seems to");
+    Operator::at(&node).sees("setting", "is not read as a regular expression");
     apply(
         &(export(node.address()) + "---\ntopics: {new: {}}"),
         0,
@@ -282,8 +282,8 @@ fn topic_with_state_or_clients_is_pruned_or_grown_only_if_it_is_confirmed() {
         );
     }
 
-    let grown = "topics: {state: &more {partitions: 2}, empty: *more, used: *more}";
-    assert!(apply(grown, "--delete-records", 1, "state is not grown").contains("Made 2 changes"));
+    let grown = "topics: {state: &more {partitions: 2}, empty: *more}";
+    assert!(apply(grown, "--delete-records", 1, "state is not grown").contains("Made 1 change"));
     apply(grown, "--confirm-topics state", 0, "Made 1 change");
 
     let (none, prune) = ("owns: '*'\ntopics:", "--prune --delete-records");
@@ -305,6 +305,25 @@ fn topic_with_state_or_clients_is_pruned_or_grown_only_if_it_is_confirmed() {
         0,
         "Made 2 changes",
     );
+
+    // A backup reads every topic, so it does not count.
+    for name in ["read", "saved"] {
+        topic::create(&mut client, name, 1, &[]);
+    }
+    let _readers = [
+        "read --group g",
+        "saved --partition 0 --command-property client.id=kavka-backup",
+    ]
+    .map(|flags| RunningTool::start(node.address(), &format!("console-consumer --topic {flags}"), b""));
+    for name in ["read", "saved"] {
+        let readers = format!("clients --reads {name}");
+        wait_until("the topic is read", || {
+            run(&readers, 0, "").contains("User:ANONYMOUS")
+        });
+    }
+    let plan = format!("apply {} --prune", saved(&node, "topics.yaml", none));
+    let printed = run(&plan, 1, "read is not deleted, because the group g reads it");
+    assert!(printed.contains("- topic saved"), "{printed}");
 }
 
 #[test]

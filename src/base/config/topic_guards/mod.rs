@@ -27,8 +27,8 @@ fn entries_of(list: &str) -> Vec<String> {
     entries
 }
 
-/// Refuses what is misspelled in `text`, if `key` is a guard that takes the names of topics. What `stored` has
-/// too passes, so that an old mistake does not keep anybody from adding to its list.
+/// Refuses what is misspelled in `text`, if `key` is a guard that takes the names of topics. What `stored`
+/// has too passes, so that an old mistake does not keep anybody from adding to its list.
 pub fn check_spelling(key: &str, text: &str, stored: &str) -> Result<(), ConfigError> {
     if key == topic_rules::NAME_PATTERN && text != stored {
         return check_expression(text.trim(), Names::Topics)
