@@ -1,4 +1,4 @@
-//! Keeps a node from starting without a safeguard that its cluster has: an authorizer, ACLs or a stored config.
+//! Keeps a node from starting without a safeguard of its cluster: an authorizer, ACLs or a stored config.
 //!
 //! Only a running node can delete a stored config, and only a roll can switch authorization off. So each
 //! refusal names the line of the properties file with which the broker starts all the same.
