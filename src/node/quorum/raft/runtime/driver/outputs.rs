@@ -252,8 +252,8 @@ impl RaftDriver {
         self.step(Input::Appended { end_offset })
     }
 
-    /// A full disk may never have room for all that was fetched, so it gets a part. The high watermark follows
-    /// even if nothing fits, because only committed records can give way to a snapshot.
+    /// A full disk may never have room for all that was fetched, so it gets a part. The high watermark
+    /// follows even if nothing fits, because only committed records can give way to a snapshot.
     fn append_fetched(&mut self, fetched: &Bytes, leader_high_watermark: i64) -> Result<(), RaftError> {
         let (mut offered, mut written) = (fetched.clone(), Ok(()));
         loop {
