@@ -45,15 +45,19 @@ fn restart_all(world: &mut World, end: fn(&mut World, i32)) {
     });
 }
 
-/// The topic has one large segment. A, B and C fill up in the reverse order, so that each has records that
-/// the next lacks, and that are not committed.
-fn full_cluster(variant: u64, shape: fn(&mut Setup)) -> World {
-    let Scene { mut world, .. } = Scene::with(variant, &[A, B, C], shape);
+fn limit_disks(world: &mut World) {
     for id in world.setup.nodes() {
         world.machine(id).config = Arc::new(world.setup.config_with(id, id, &SETTINGS));
         world.machine(id).disk.set_capacity(Some(10_000_000));
     }
-    restart_all(&mut world, World::stop);
+    restart_all(world, World::stop);
+}
+
+/// The topic has one large segment. A, B and C fill up in the reverse order, so that each has records that
+/// the next lacks, and that are not committed.
+fn full_cluster(variant: u64, shape: fn(&mut Setup)) -> World {
+    let Scene { mut world, .. } = Scene::with(variant, &[A, B, C], shape);
+    limit_disks(&mut world);
     let is_led_by_a = |world: &World| world.metadata().topics.leader_of(TOPIC.name, 0) == Some(A);
     world.run_until("A leads", |world| {
         is_led_by_a(world) && progress::is_fully_replicated(world)
@@ -125,5 +129,24 @@ fn lower_retention_frees_full_brokers_whose_last_records_are_not_committed() {
         });
         await_room(&mut world);
         world.run_until("all replicas are in sync", progress::is_fully_replicated);
+    });
+}
+
+/// The broker gets more records at once than its reserve holds.
+#[test]
+fn full_broker_gets_past_a_burst_of_metadata() {
+    passes(|variant| {
+        let Scene { mut world, .. } = Scene::with(variant, &[A], |_| {});
+        limit_disks(&mut world);
+        // The node writes its reserve meanwhile.
+        world.run_for(2000);
+        fill(&mut world, A);
+        assert_eq!(write_at(&mut world, A), ErrorCode::KafkaStorageError);
+        let burst = 2 * RESERVE_BYTES / IDLE_RECORD_BYTES;
+        let goal = world.metadata().offset() + burst;
+        world.pause(A, 5 * burst);
+        world.run_until("the broker has the burst", |world| {
+            world.invariants.borrow().metadata_offset_of(A) > goal
+        });
     });
 }
