@@ -11,6 +11,7 @@ use super::Recorder;
 use super::generation::{Cause, Topic};
 use crate::format::{Catalog, Checkpoint, Ending, Manifest, Peak};
 use kavka_cluster_client::mirror_state::{RestorePhase, State};
+use kavka_config::topic_guards::is_purged_by_streams;
 use kavka_copying::{At, CopyResult};
 use kavka_shell::units::counted;
 
@@ -44,7 +45,8 @@ impl Losses {
             let peak = known
                 .into_iter()
                 .chain(latest.filter(|it| count < it.offsets - count))
-                .filter(|it| it.checkpoint >= oldest)
+                // Kafka Streams deletes the records of such a topic as soon as it has read them.
+                .filter(|it| it.checkpoint >= oldest && !is_purged_by_streams(&manifest.topic))
                 .max_by_key(|it| it.offsets);
             catalog.peaks.extend(peak.map(|it| (manifest.topic.clone(), it)));
             self.offset_counts.insert(manifest.folder.clone(), count);
