@@ -343,7 +343,9 @@ fn broker_is_filled_only_once_its_listener_for_clients_answers() {
 fn broker_without_tiered_storage_gets_no_tiered_replica() {
     let (mut cluster, store) = (formatted(3), tempfile::tempdir().unwrap());
     let url = format!("file://{}", store.path().display());
-    (1..=2).for_each(|id| cluster.node(id).configure(&[("kavka.remote.storage.url", &url)]));
+    for id in [1, 2, CONTROLLER_ID] {
+        cluster.node(id).configure(&[("kavka.remote.storage.url", &url)]);
+    }
     let mut cluster = cluster.started();
     let assignment: [&[i32]; 4] = [&[1, 2]; 4];
     create_with_records(

@@ -11,8 +11,8 @@ use crate::executor::progress::left_bytes;
 use crate::layout::{Drain, FILL_PERCENT, Layout, PartitionLayout};
 use crate::planner::{self, Bounds, Change, Goal, Plan, Scope, Unmet};
 use crate::survey::damage;
-use kavka_concepts::TopicPartition;
 use kavka_concepts::self_healing::{HealingPurpose, Unmovable};
+use kavka_concepts::{OwnTopic, TopicPartition};
 
 /// The tasks of one kind share a plan. An earlier kind goes first. A relief is short, and a disk that runs
 /// full takes more replicas out of sync.
@@ -139,7 +139,16 @@ pub(super) fn unmovable(task @ (_, id): Task, layout: &Layout, plan: &Plan) -> O
     let explanation = |it: &Unmet| it.explanation.clone();
     match Kind::of(&task) {
         Kind::Relief => None,
-        Kind::Rebuild => count(unmet(Goal::Drain).filter(is_here).map(explanation)),
+        Kind::Rebuild => {
+            // The reason for a user's topic tells more than that for one of the cluster's own.
+            let is_own = |it: &&Unmet| {
+                it.partition
+                    .as_ref()
+                    .is_some_and(|it| OwnTopic::of(&it.topic, []).is_some())
+            };
+            let (own, others): (Vec<_>, Vec<_>) = unmet(Goal::Drain).filter(is_here).partition(is_own);
+            count(others.into_iter().chain(own).map(explanation))
+        }
         Kind::Racks => count(unmet(Goal::Racks).map(explanation)),
         Kind::Fill => {
             let lacking = layout.partitions.iter().filter(|it| !it.brokers().contains(&id));
