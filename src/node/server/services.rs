@@ -81,10 +81,7 @@ fn build_broker(
     });
     // A new coordinator asks the former one whether it has resigned, before it lets transactions begin.
     transactions.reach_predecessors_through(brokers.clone());
-    group_coordinator.reach_leaders_through(
-        LeaderOffsets::earliest(replicas.clone(), brokers.clone()),
-        LeaderOffsets::latest(replicas.clone(), brokers.clone()),
-    );
+    group_coordinator.reach_leaders_through(&replicas, &brokers);
     let share_persister = SharePersister::new(share_coordinator.clone(), brokers.clone());
     let share_partitions = SharePartitionService::new(SharePartitionParts {
         config: current_config.clone(),

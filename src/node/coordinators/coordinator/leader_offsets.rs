@@ -37,7 +37,7 @@ impl LeaderOffsets {
     }
 
     /// For the log start offsets.
-    pub fn earliest(replica_manager: Arc<ReplicaManager>, brokers: BrokerDirectory) -> Self {
+    pub(crate) fn earliest(replica_manager: Arc<ReplicaManager>, brokers: BrokerDirectory) -> Self {
         Self {
             wanted: (OffsetSpec::Earliest, EARLIEST),
             ..Self::latest(replica_manager, brokers)

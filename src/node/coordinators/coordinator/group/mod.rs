@@ -14,6 +14,7 @@
 //! | `assignor/` | the assignors of the consumer protocol |
 //! | `migration/` | groups with members of both protocols, and the conversion in each direction |
 //! | `offsets/` | committing, fetching, deleting and expiring offsets; where a group starts without one |
+//! | `starts_service` | asks the leaders which partitions are empty, and where their logs start |
 //! | `records` | the records of classic groups and of offsets |
 //! | `subscription_regex` | regular expressions in Kafka's syntax |
 //! | `metrics` | counts the groups by type and state, and names those that keep rebalancing |
@@ -37,6 +38,7 @@ mod records;
 mod service;
 mod shard;
 mod share;
+mod starts_service;
 mod streams;
 
 pub use classic::join::JoiningClient;

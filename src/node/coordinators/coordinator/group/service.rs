@@ -19,11 +19,13 @@ use super::classic::session::leave_each;
 use super::config::GroupConfig;
 use super::offloading::AssignorLines;
 use super::offsets::DeletedTopic;
-use super::offsets::starts::{LogStarts, MissingStarts, StartsWork};
+use super::offsets::starts::{LogStarts, MissingStarts};
 use super::shard::groups::MemberClaim;
 use super::shard::{GroupOutcome, GroupReply, GroupShard};
 use super::share::ShareGroupWork;
+use super::starts_service::StartsWork;
 use super::streams::service::StreamsCounters;
+use crate::broker_channel::BrokerDirectory;
 use crate::futures::join_all;
 use crate::leader_offsets::LeaderOffsets;
 use crate::runtime::driver::AppendConfig;
@@ -48,6 +50,7 @@ use kavka_protocol::messages::{
     SyncGroupResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_replica::ReplicaManager;
 use kavka_telemetry::warn;
 
 /// At most this many partitions of `__consumer_offsets` are loaded at the same time.
@@ -96,8 +99,8 @@ impl GroupCoordinatorService {
         // The channel has at most one entry for each review that is due.
         let (wake, due_reviews) = mpsc::unbounded_channel();
         let new_shard = move |_, _| {
-            let mut shard = GroupShard::new(shard_config.clone());
-            shard.reviews.wake = Some(wake.clone());
+            let (mut shard, wake) = (GroupShard::new(shard_config.clone()), wake.clone());
+            shard.reviews.wake = Some(Box::new(move |group_id| _ = wake.send(group_id.clone())));
             shard
         };
         let runtime = CoordinatorRuntime::new(
@@ -130,7 +133,13 @@ impl GroupCoordinatorService {
     }
 
     /// Also starts a task that tells each shard the log start offsets for which its expiry waits.
-    pub fn reach_leaders_through(self: &Arc<Self>, log_starts: LeaderOffsets, log_ends: LeaderOffsets) {
+    pub fn reach_leaders_through(
+        self: &Arc<Self>,
+        replicas: &Arc<ReplicaManager>,
+        brokers: &BrokerDirectory,
+    ) {
+        let log_starts = LeaderOffsets::earliest(replicas.clone(), brokers.clone());
+        let log_ends = LeaderOffsets::latest(replicas.clone(), brokers.clone());
         self.starts.log_starts.get_or_init(|| log_starts);
         self.starts.log_ends.get_or_init(|| log_ends);
         let interval = Duration::from_millis(self.config.offsets_retention_check_interval_ms.unsigned_abs());

@@ -279,8 +279,8 @@ impl Member {
         };
         let commit = self.group.borrow().ledgers[&index].commits.get(&found).cloned();
         let is_right = match (&commit, &before) {
-            // The offset -1 says that the group has none.
-            (None, _) => found == -1 && before.is_none(),
+            // The topic is empty, so until its first commit the group has the start 0 or no offset.
+            (None, _) => matches!(found, -1 | 0) && before.is_none(),
             (Some(_), None) => true,
             (Some((grant, is_acknowledged)), Some((acknowledged_offset, owner))) => {
                 // A commit without an answer may take effect late, but not after its member was fenced.

@@ -5,15 +5,15 @@
 //! absent when the group subscribed, and OffsetFetch answers with its log start offset, the group's *start*.
 //! Starts are worked out for each answer and never stored, so a topic grows at no cost. A commit always wins.
 //!
-//! A *note* says which partitions of a topic are new to a group. It is a record of its own, because the
-//! group may have no offset on the topic. `review` writes the notes, and `service` asks the leaders. Without
-//! a note, as for consumers that assign partitions themselves, the partition count in the commits decides.
+//! A *subscription note*, here just called a note, says which partitions of a topic are new to a group. It is
+//! a record of its own, because the group may have no offset on the topic. When a group's members or
+//! subscriptions change, a *review* of the group writes its notes. Without a note, as for consumers that
+//! assign partitions themselves, the partition count in the commits decides.
 //!
 //! A group that has committed nothing may mean to begin at the end each time. So its notes *lapse* when its
 //! last member leaves.
 
 mod review;
-mod service;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,6 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 pub(crate) use self::review::Reviews;
-pub(crate) use self::service::StartsWork;
 use super::{DeletedTopic, OffsetAndMetadata, OffsetKey};
 use crate::group::owned;
 use crate::group::records::GroupRecord;

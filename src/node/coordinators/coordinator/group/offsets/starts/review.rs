@@ -1,7 +1,7 @@
 //! Keeps the notes of a group in step with its subscriptions. Pure.
 //!
-//! When a group's members or subscriptions change, a *review* of the group is due. It begins by naming the
-//! partitions that may be empty, and ends by writing the notes, once their leaders have answered.
+//! A review begins by naming the partitions that may be empty. It ends by writing the notes, once the service
+//! has asked their leaders.
 //!
 //! A pattern subscribes to a topic before that exists. The coordinator sees only the patterns that it
 //! resolves itself. A client that matches its own, as each of the classic protocol does, just names one more
@@ -10,7 +10,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tokio::sync::mpsc::UnboundedSender;
 use uuid::Uuid;
 
 use super::{NOTHING_NEW, Note, count_of, is_new, note_of, note_record, topic_key};
@@ -40,13 +39,15 @@ struct DueReview {
     added: BTreeSet<StrBytes>,
 }
 
-#[derive(Debug, Default)]
+/// Is called with the id of a group when a review of it becomes due.
+type Wake = Box<dyn Fn(&StrBytes) + Send>;
+
+#[derive(Default)]
 pub(crate) struct Reviews {
     due: BTreeMap<StrBytes, DueReview>,
     /// For each group with members, the metadata offset since which it has had some. It is -1 after a load.
     running_since: BTreeMap<StrBytes, i64>,
-    /// Is sent the id of a group when a review of it becomes due.
-    pub wake: Option<UnboundedSender<StrBytes>>,
+    pub wake: Option<Wake>,
     is_loaded: bool,
 }
 
@@ -55,8 +56,7 @@ impl Reviews {
         if !self.due.contains_key(group_id)
             && let Some(wake) = &self.wake
         {
-            // This fails only while the broker stops.
-            let _ = wake.send(group_id.clone());
+            wake(group_id);
         }
         self.due.entry(group_id.clone()).or_default().changes += 1;
     }

@@ -12,9 +12,9 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
 
-use super::{LogStarts, MissingStarts};
+use super::offsets::starts::{LogStarts, MissingStarts};
+use super::service::GroupCoordinatorService;
 use crate::futures::join_all;
-use crate::group::service::GroupCoordinatorService;
 use crate::leader_offsets::LeaderOffsets;
 use kavka_concepts::TopicPartition;
 use kavka_metadata::MetadataDelta;
@@ -148,7 +148,7 @@ async fn ask(
 
 impl GroupCoordinatorService {
     /// Starts a task for each group whose id the shards send.
-    pub(in crate::group) fn run_reviews(self: &Arc<Self>, mut due: UnboundedReceiver<StrBytes>) {
+    pub(super) fn run_reviews(self: &Arc<Self>, mut due: UnboundedReceiver<StrBytes>) {
         let weak = Arc::downgrade(self);
         self.executor.spawn(async move {
             while let Some((group_id, service)) = due.recv().await.zip(weak.upgrade()) {
@@ -196,7 +196,7 @@ impl GroupCoordinatorService {
     }
 
     /// Repeats `fetch`, which is given the log start offsets, until its answer lacks nothing.
-    pub(in crate::group) async fn fetch_with_starts<T, F>(
+    pub(super) async fn fetch_with_starts<T, F>(
         &self,
         is_list: bool,
         fetch: impl Fn(LogStarts) -> F,
