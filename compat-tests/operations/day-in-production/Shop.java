@@ -46,7 +46,7 @@ public class Shop {
                 } else {
                     send(producer, writer + "-" + number);
                 }
-                sleep(usesTransactions ? 250 : 100);
+                sleep(usesTransactions ? 700 : 200);
             }
         }
     }

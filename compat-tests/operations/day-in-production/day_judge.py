@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable
 
-from cluster import Struct, wait_for
+from cluster import PATIENCE_SECONDS, Struct, wait_for
 from copiers import Copiers
 from results import expect
 from sites import Site
@@ -46,7 +46,8 @@ def wait_until_quiet(site: Site) -> None:
             raise OSError("; ".join(f"{it['kind']}: {it['title']}" for it in findings))
         return True
 
-    wait_for(f"`status` of {site.name} to be quiet", is_quiet, pause_max=2)
+    # A node reports a refusal for two minutes after the last one.
+    wait_for(f"`status` of {site.name} to be quiet", is_quiet, 120 + PATIENCE_SECONDS, pause_max=2)
 
 
 def wait_for_finding(site: Site, kind: str, words: str = "") -> None:

@@ -49,7 +49,7 @@ def write(login: dict[str, Any], first: int, is_over: threading.Event) -> None:
                 key = f"{name}-{number}"
                 producer.produce(topic, value_of(key), key, on_delivery=tell_delivery)
             producer.poll(0)
-        time.sleep(0.2)
+        time.sleep(0.5)
     for producer in producers.values():
         producer.flush()
 

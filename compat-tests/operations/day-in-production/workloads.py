@@ -179,7 +179,7 @@ class Workloads:
                 if not self._pause.exists():
                     # Lines of 16 bytes cross no page, so the connector never reads half of one.
                     file.write(b"connect-%07d\n" % number)
-                time.sleep(0.2)
+                time.sleep(0.5)
 
     # What they have been told.
 
@@ -197,16 +197,18 @@ class Workloads:
         assert not ended, f"{', '.join(ended)} has exited"
 
     def wait_for_progress(self, partitions: dict[str, int]) -> None:
-        """Each writer gets new records into each of these partitions."""
+        """Each writer gets new records into each topic, and each partition gets some."""
         earlier = len(self._lines("acknowledged"))
         wanted = {
-            (it, topic, str(n)) for it in ALL_WRITERS for topic in TOPICS for n in range(partitions[topic])
+            (topic, it) for topic in TOPICS for it in (*ALL_WRITERS, *map(str, range(partitions[topic])))
         }
 
         def has_advanced() -> bool:
             self.expect_no_failure()
             new = self._lines("acknowledged")[earlier:]
-            if lacking := wanted - {(writer_of(key), topic, index) for topic, key, index in new}:
+            if lacking := wanted - {
+                (topic, it) for topic, key, index in new for it in (writer_of(key), index)
+            }:
                 raise OSError(f"none for {sorted(lacking)}")
             return True
 

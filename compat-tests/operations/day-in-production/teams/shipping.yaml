@@ -1,11 +1,12 @@
 owns: [shipping-*, connect-shipping-*]
+# Connect creates its own topics.
+except: shipping-connect-*
 topics:
   shipping-parcels:
     partitions: 2
 users:
   shipping-app: {password-file: ../prod/user-shipping-app/password}
 applications:
-  # Connect creates its own topics.
   shipping-app:
     manage: shipping-connect-*
     produce: shipping-*
