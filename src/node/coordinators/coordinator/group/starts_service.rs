@@ -1,7 +1,7 @@
 //! Asks the leaders of partitions for what reviews and starts need, and runs the reviews.
 //!
 //! A leader that does not answer holds nothing up for long. Its partition then counts as one that had
-//! records, until the next review, and a start there is 0.
+//! records, until the next review.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -33,6 +33,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// By default, a client notices a new topic within five minutes.
 const YOUNG_TOPIC_AGE: Duration = Duration::from_secs(3600);
 
+/// A leader that was asked in vain has `None`.
+type Answers = BTreeMap<TopicPartition, Option<i64>>;
+
 /// What the service keeps for starts, outside the shards.
 #[derive(Default)]
 pub(crate) struct StartsWork {
@@ -41,7 +44,7 @@ pub(crate) struct StartsWork {
     /// The metadata offset and the time at which this broker has seen each topic appear.
     young_topics: Arc<Mutex<BTreeMap<Uuid, (i64, Instant)>>>,
     /// The answers for lists, and the time of the first.
-    listed: Mutex<(Option<Instant>, BTreeMap<TopicPartition, Option<i64>>)>,
+    listed: Mutex<(Option<Instant>, Answers)>,
 }
 
 impl StartsWork {
@@ -97,9 +100,9 @@ impl StartsWork {
 
     /// The ends are asked first. If the log then starts at such an end, all records from before are gone.
     async fn empty_of(&self, partitions: BTreeSet<TopicPartition>) -> BTreeSet<TopicPartition> {
-        let ends = ask(&self.log_ends, partitions).await;
+        let (ends, _) = ask(&self.log_ends, partitions).await;
         let written = ends.iter().filter(|(_, end)| **end > 0);
-        let starts = ask(&self.log_starts, written.map(|(it, _)| it.clone()).collect()).await;
+        let (starts, _) = ask(&self.log_starts, written.map(|(it, _)| it.clone()).collect()).await;
         let empty = ends
             .into_iter()
             .filter(|(it, end)| *end <= starts.get(it).copied().unwrap_or(0));
@@ -125,22 +128,23 @@ async fn ask_once(
     for (partition, answer) in partitions.iter().zip(join_all(asked).await) {
         match answer {
             Ok(Ok(offset)) => drop(found.insert(partition.clone(), offset)),
-            Ok(Err(error)) if error.is_retriable() => drop(failed.insert(partition.clone())),
-            _ => {}
+            Ok(Err(error)) if !error.is_retriable() => {}
+            _ => drop(failed.insert(partition.clone())),
         }
     }
     failed
 }
 
+/// Returns the answers, and the partitions whose leaders have not answered in time.
 async fn ask(
     leaders: &OnceLock<LeaderOffsets>,
     mut partitions: BTreeSet<TopicPartition>,
-) -> BTreeMap<TopicPartition, i64> {
+) -> (BTreeMap<TopicPartition, i64>, BTreeSet<TopicPartition>) {
     let (deadline, mut found) = (Instant::now() + LEADER_PATIENCE, BTreeMap::new());
     loop {
         partitions = ask_once(leaders, &partitions, deadline, &mut found).await;
         if partitions.is_empty() || Instant::now() + PAUSE >= deadline {
-            return found;
+            return (found, partitions);
         }
         sleep(PAUSE).await;
     }
@@ -213,10 +217,23 @@ impl GroupCoordinatorService {
         if missing.partitions.is_empty() {
             return Ok(answer);
         }
-        let log_starts = match is_list {
-            true => self.starts.log_starts_for_list(missing.partitions).await,
-            false => ask(&self.starts.log_starts, missing.partitions).await,
-        };
+        if is_list {
+            return Ok(fetch(self.starts.log_starts_for_list(missing.partitions).await)
+                .await?
+                .0);
+        }
+        let (log_starts, silent) = ask(&self.starts.log_starts, missing.partitions).await;
+        // The offset 0 may lie below the log, and the consumer would then go to its end. So it must ask again
+        // during a fail-over. But a partition that stays offline must not keep it from all its others.
+        let image = self.metadata.image();
+        if silent.iter().any(|it| {
+            image
+                .topics
+                .leader_of(&it.topic, it.partition)
+                .is_some_and(|id| id >= 0)
+        }) {
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
         Ok(fetch(log_starts).await?.0)
     }
 }

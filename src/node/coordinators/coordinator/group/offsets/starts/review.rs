@@ -24,7 +24,7 @@ use kavka_protocol::StrBytes;
 /// Clients choose patterns and the names of absent topics freely. A group with this many notes gets no
 /// further ones on those.
 const NOTES_MAX: usize = 10_000;
-/// A pattern that matches more topics gets no note, which might not fit into a batch.
+/// The notes on a group's patterns list at most this many topics together, so each fits into a batch.
 const MATCHED_TOPICS_MAX: usize = 30_000;
 
 /// Why a review is due.
@@ -207,9 +207,12 @@ impl GroupShard {
             let was_absent = |(pattern, matched): &(SubscriptionRegex, &Vec<Uuid>)| {
                 pattern.matches(name) && matched.binary_search(&topic.id).is_err()
             };
-            due.added.contains(name) && created_at(topic.id).zip(running_since).is_some_and(is_later)
-                || self.valid_note(&topic_key(group_id, name)).is_none()
-                    && noted_patterns.iter().any(was_absent)
+            let is_added =
+                due.added.contains(name) && created_at(topic.id).zip(running_since).is_some_and(is_later);
+            match self.valid_note(&topic_key(group_id, name)) {
+                Some(note) => is_added && note.topic_id != topic.id,
+                None => is_added || noted_patterns.iter().any(was_absent),
+            }
         };
         let mut names = BTreeSet::from_iter(group.topics());
         names.extend(due.named.iter().chain(&due.added).cloned());
@@ -253,14 +256,18 @@ impl GroupShard {
             records.extend(self.changed_notes(group_id, review, empty, now_ms));
         }
         let (group_id, done) = (group_id.clone(), review.due.clone());
+        // A join that is refused names topics too, but the review has left them out if it found no member.
+        let reviewed = BTreeSet::from_iter(review.topics.keys().cloned());
         let mut outcome = GroupOutcome::splittable(records);
         outcome.pending = Some(Box::new(move |shard, _, result| {
             match shard.reviews.due.get_mut(&group_id).filter(|_| result.is_ok()) {
                 Some(due) if *due == done => drop(shard.reviews.due.remove(&group_id)),
                 Some(due) if due.lapses == done.lapses => {
                     due.lapses = 0;
-                    due.added.retain(|name| !done.added.contains(name));
-                    due.named.retain(|name| !done.named.contains(name));
+                    due.added
+                        .retain(|name| !(done.added.contains(name) && reviewed.contains(name)));
+                    due.named
+                        .retain(|name| !(done.named.contains(name) && reviewed.contains(name)));
                 }
                 _ => {}
             }
@@ -304,8 +311,26 @@ impl GroupShard {
                 records.push(note_record(&key, Some(note)));
             }
         }
+        let noted = || {
+            self.notes_of(group_id)
+                .filter(|((_, is_pattern, _), _)| *is_pattern)
+        };
+        let mut listed: usize = noted().map(|(_, note)| note.matched_topics.len()).sum();
+        if listed + review.patterns.values().map(Vec::len).sum::<usize>() > MATCHED_TOPICS_MAX {
+            // The note on a pattern that is no longer used goes only now, because its member may return.
+            let used = self
+                .groups
+                .get(group_id)
+                .map(|it| it.patterns())
+                .unwrap_or_default();
+            for (key, note) in noted().filter(|((.., pattern), _)| !used.contains(pattern)) {
+                listed -= note.matched_topics.len();
+                records.push(note_record(key, None));
+            }
+        }
         for (pattern, matched) in &review.patterns {
-            if records.len() < room && matched.len() <= MATCHED_TOPICS_MAX {
+            if records.len() < room && listed + matched.len() <= MATCHED_TOPICS_MAX {
+                listed += matched.len();
                 let note = Note {
                     timestamp: now_ms,
                     matched_topics: matched.clone(),

@@ -371,3 +371,29 @@ fn provisional_offset_of_an_earlier_release_is_no_commit() {
     scene.fixture.sleep(DAY_MS);
     scene.expect("t", &[-1, -1]);
 }
+
+#[test]
+fn topic_that_is_added_again_does_not_undo_the_deletion_of_its_offsets() {
+    let mut scene = Scene::new(Protocol::Consumer);
+    scene.subscribe(&["t"]);
+    scene.create("u", 2);
+    scene.subscribe(&["t", "u"]);
+    scene.commit("u", 0, 5);
+    scene.subscribe(&["t"]);
+    scene.delete_offsets("u", &[0, 1]);
+    scene.subscribe(&["t", "u"]);
+    scene.expect("u", &[-1, 0]);
+}
+
+#[test]
+fn review_that_finds_no_member_leaves_the_topics_of_a_join_to_the_next() {
+    let (mut fixture, group) = (Scene::new(Protocol::Classic).fixture, text("group"));
+    let topics = BTreeSet::from([text("t")]);
+    fixture.shard.on_classic_join(&group, None, &topics);
+    let review = fixture.shard.begin_review(&group, |_| None).unwrap();
+    let outcome = fixture.shard.end_review(&group, &review, &BTreeSet::new(), 0);
+    fixture.shard.on_classic_join(&group, None, &topics);
+    fixture.apply(outcome);
+    let review = fixture.shard.begin_review(&group, |_| None).unwrap();
+    assert!(format!("{review:?}").contains(r#"named: {"t"}"#), "{review:?}");
+}
