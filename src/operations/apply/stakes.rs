@@ -69,7 +69,14 @@ pub(crate) async fn stakes(cluster: &Cluster, found: &Found, plan: &Plan) -> Clu
             stakes.uses.insert((*name).to_owned(), cause.to_owned());
         }
     }
+    usage.coverage.missing.clear();
     cluster.add_groups_to(&mut usage).await;
+    if !usage.coverage.missing.is_empty() {
+        let cause = "a group that does not answer may read it";
+        stakes
+            .uses
+            .extend(deleted.iter().map(|name| ((*name).to_owned(), cause.to_owned())));
+    }
     let uses = deleted
         .iter()
         .filter_map(|name| Some(((*name).to_owned(), use_of(&usage, name)?)));

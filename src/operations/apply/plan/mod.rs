@@ -108,6 +108,7 @@ pub(crate) fn plan(wanted: &Description, found: &Found, wishes: &Wishes) -> Plan
         found,
         wishes,
         disputed: BTreeSet::new(),
+        spares_used_topic: false,
         plan: Plan::default(),
     };
     if wishes.prunes {
@@ -125,6 +126,7 @@ struct Planner<'a> {
     wishes: &'a Wishes,
     /// The prefixes, each with its star, that the files own but that seem to be another team's.
     disputed: BTreeSet<String>,
+    spares_used_topic: bool,
     plan: Plan,
 }
 
@@ -135,6 +137,8 @@ impl Planner<'_> {
 
     fn prune(&mut self, stage: Stage, change: Change) {
         match self.wishes.prunes {
+            // Its clients would fail and go, and the next run would find the topic unused.
+            true if self.spares_used_topic && matches!(stage, Stage::PrunedUsers | Stage::PrunedAcls) => {}
             true => self.add(stage, change),
             false => self.plan.unpruned.push(change),
         }

@@ -277,3 +277,15 @@ fn records_and_clients_decide_which_topics_need_consent_and_names_do_not() {
     assert_eq!(report::steps(&plan), ["- topic empty", "- topic old-changelog"]);
     assert_eq!(plan.obstacles.len(), 3);
 }
+
+#[test]
+fn clients_of_a_topic_that_is_spared_keep_their_access() {
+    let mut found = cluster("topics: {used: {}}\nacls: [{allow: 'User:app', topic: used, operations: read}]");
+    let files = "owns: used\ntopics:\nacls:";
+    assert_eq!(report::steps(&pruning(&found, files)).len(), 2);
+    found
+        .stakes
+        .uses
+        .insert("used".to_owned(), "a group reads it".to_owned());
+    assert!(report::steps(&pruning(&found, files)).is_empty());
+}

@@ -203,11 +203,11 @@ impl Planner<'_> {
             }
         };
         let state = state.filter(|_| self.has_state(name));
-        self.has_consent(
-            name,
-            "deleted",
-            found.stakes.uses.get(name).map(String::as_str).or(state),
-        )
+        let in_use = found.stakes.uses.get(name);
+        let in_use = in_use.map(|cause| format!("{cause}. Meanwhile no user or ACL is pruned"));
+        let has_consent = self.has_consent(name, "deleted", in_use.as_deref().or(state));
+        self.spares_used_topic |= in_use.is_some() && !has_consent;
+        has_consent
     }
 
     fn prune_topic(&mut self, name: &str, topic: &Topic) {
