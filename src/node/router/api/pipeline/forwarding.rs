@@ -15,7 +15,6 @@ use crate::RequestContext;
 use kavka_client::{ClientError, ControllerChannel};
 use kavka_controller::topic_admin::topics::deletion_ban;
 use kavka_io::backoff::Backoff;
-use kavka_metadata::notes;
 use kavka_protocol::messages::{EnvelopeRequest, RequestHeader, ResponseHeader};
 use kavka_protocol::records::principal::default_principal_data::DefaultPrincipalData;
 use kavka_protocol::{ApiError, ApiKey, Decodable, Encodable, ErrorCode, Request};
@@ -92,12 +91,10 @@ pub(super) fn check_in_touch(context: &RequestContext) -> Result<(), ApiError> {
     }
 }
 
-/// A controller of Apache Kafka does not learn that this broker's file forbids deletions. kavka's does, and
-/// refuses them itself, so that they are in the audit trail.
+/// The active controller may be one that ignores what this broker's file forbids, as Apache Kafka's does.
 pub(super) fn check_own_ban(context: &RequestContext) -> Result<(), ApiError> {
     let broker = &context.broker;
-    let is_banned = context.api_key == ApiKey::DeleteTopics && !broker.config.delete_topic_enable;
-    match is_banned && notes::broker_that_bans_deletions(&broker.metadata.load()).is_none() {
+    match context.api_key == ApiKey::DeleteTopics && !broker.config.delete_topic_enable {
         true => Err(deletion_ban(context.api_version, broker.node_id)),
         false => Ok(()),
     }
