@@ -14,6 +14,7 @@ use kavka_io::disk::Disk;
 use kavka_log::meta_properties::{CLUSTER_METADATA_DIR_NAME, MetaPropertiesEnsemble};
 
 use super::{CliError, founding, founding_permit, misplaced_data};
+use kavka_client::is_loopback;
 use kavka_server::formatting::{self, FormatOptions, InitialControllers};
 use kavka_telemetry::info;
 
@@ -198,10 +199,6 @@ pub(super) fn bootstraps_from_itself(config: &KafkaConfig) -> bool {
         let is_host = endpoint.host == *host || (endpoint.host.is_empty() && is_loopback(host));
         is_host && endpoint.port == *port
     })
-}
-
-pub(super) fn is_loopback(host: &str) -> bool {
-    host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The host and port at which another node listens.
 
 use std::fmt;
+use std::net::IpAddr;
 
 /// The host is looked up again for each new connection, because a container may return with another address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -16,6 +17,12 @@ impl Address {
             port,
         }
     }
+}
+
+/// `host` may be an IPv6 address in brackets, as in a URL.
+pub fn is_loopback(host: &str) -> bool {
+    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    host == "localhost" || address.is_ok_and(|address| address.is_loopback())
 }
 
 impl fmt::Display for Address {

@@ -29,7 +29,7 @@ mod sasl;
 mod stream;
 mod traffic;
 
-pub use address::Address;
+pub use address::{Address, is_loopback};
 pub use codec::api_versions_request;
 pub use codec::{decode_response, encode_request};
 pub use controller_channel::{ControllerChannel, ControllerNode, LocalController, LocalResponse};

@@ -38,11 +38,12 @@ use clap::{Arg, ArgAction};
 use kavka_config::{ConfigError, KafkaConfig};
 
 use super::basic_command::BasicCommand;
-use super::first_start::{Launch, bootstraps_from_itself, is_loopback};
+use super::first_start::{Launch, bootstraps_from_itself};
 use super::{CliError, node_config, scram, start, storage};
 pub(super) use data_folder::{DATA_DIR, OFFICIAL_IMAGE_DIRS};
 use description::{Container, Description, Source};
 use files::SystemFiles;
+use kavka_client::is_loopback;
 use kavka_server::Reread;
 use kavka_server::formatting::{DynamicVoter, FormatOptions, InitialControllers};
 use kavka_shell::Flags;

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::first_start::is_loopback;
+use kavka_client::is_loopback;
 use kavka_config::listeners::parse_host_port;
 use kavka_shell::{ToolResult, fail};
 

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::layout::PlannedNode;
 use super::roster::Roster;
-use crate::first_start::is_loopback;
+use kavka_client::is_loopback;
 use kavka_concepts::OwnTopic;
 use kavka_security::sasl::scram::{MIN_ITERATIONS, ScramMechanism};
 

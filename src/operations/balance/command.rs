@@ -53,6 +53,8 @@ pub(super) struct Run<'a> {
     /// What the flags ask for. Its `drain` names the brokers or directories to empty, and none for a balance.
     pub(super) wishes: Wishes,
     pace: Pace,
+    /// True if a plan must not leave a partition in fewer racks.
+    pub(super) keeps_racks: bool,
     /// What `--output json` prints in the end. While it is the empty object, nothing is printed.
     pub(super) document: Value,
 }
@@ -72,6 +74,7 @@ impl<'a> Run<'a> {
             cluster,
             wishes,
             pace,
+            keeps_racks: false,
             document: json!({}),
         })
     }
@@ -90,7 +93,12 @@ impl<'a> Run<'a> {
                 "Nothing was changed. Add --execute to carry out this plan."
             );
         }
-        if plan.unmet.iter().any(|it| it.goal == Goal::Drain) {
+        // A run waits for a partition that is being moved, and then plans again.
+        let unmet = plan.unmet.iter().filter(|it| it.goal == Goal::Drain);
+        if unmet
+            .filter_map(|it| layout.partition(it.partition.as_ref()?))
+            .any(|it| !it.is_moving())
+        {
             fail!("The drain would not be complete.");
         }
         Ok(())
@@ -249,6 +257,15 @@ impl<'a> Run<'a> {
         }
         let (mut plans, mut fruitless) = (0, 0);
         loop {
+            if self.keeps_racks
+                && let Some(change) = plan.narrowing(&layout).next()
+            {
+                fail!(
+                    "The brokers have changed, so that {} would now be left in fewer racks. Run this again when \
+                     they are back, or add --accept-fewer-racks.",
+                    change.partition
+                );
+            }
             let changed_before = changed_count(&executor.tally);
             executor.run(&plan.changes, drain, self.pace).await?;
             site.clear_line();

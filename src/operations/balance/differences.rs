@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::layout::{Broker, Layout, PartitionLayout};
-use kavka_client::Address;
+use kavka_client::{Address, is_loopback};
 
 /// The values that a topic would have on a broker, by the broker's keys. A key that the broker does not know
 /// is left out.
@@ -31,12 +31,14 @@ impl Differences {
 }
 
 /// `all` has, for each topic, the brokers on which it would have each of its settings. A topic's usual
-/// settings are those of most of its preferred leaders, because these are what its clients have met.
+/// settings are those of most of its preferred leaders, because these are what its clients have met. The next
+/// replica stands in for one that is down.
 pub(super) fn compare_settings(layout: &mut Layout, all: &BTreeMap<String, BTreeMap<Settings, Vec<i32>>>) {
+    let live = layout.live_brokers();
     for partitions in layout.partitions.chunk_by(|a, b| a.name.topic == b.name.topic) {
         let topic = &partitions[0].name.topic;
         let kinds = || all.get(&**topic).into_iter().flatten();
-        let Some((usual, _)) = kinds().max_by_key(|(_, ids)| weight(partitions, ids)) else {
+        let Some((usual, _)) = kinds().max_by_key(|(_, ids)| weight(partitions, ids, &live)) else {
             continue;
         };
         for (settings, ids) in kinds() {
@@ -53,8 +55,10 @@ pub(super) fn compare_settings(layout: &mut Layout, all: &BTreeMap<String, BTree
     }
 }
 
-fn weight(partitions: &[PartitionLayout], ids: &[i32]) -> (usize, usize, usize) {
-    let leaders = partitions.iter().filter_map(|it| it.replicas.first());
+fn weight(partitions: &[PartitionLayout], ids: &[i32], live: &BTreeSet<i32>) -> (usize, usize, usize) {
+    let leaders = partitions
+        .iter()
+        .filter_map(|it| it.replicas.iter().find(|it| live.contains(&it.broker)));
     let replicas = partitions.iter().flat_map(|it| &it.replicas);
     (
         leaders.filter(|it| ids.contains(&it.broker)).count(),
@@ -76,26 +80,32 @@ pub(super) fn compare_racks(layout: &mut Layout) {
 
 /// Often the listeners for clients cannot be reached from here at all, as behind Docker's ports or a load
 /// balancer. So silence counts only if the same listener of the others answers. The broker `here`, from which
-/// they were tried, is no such witness, because it reaches itself at `localhost` too.
+/// they were tried, is no such witness if it has only reached itself at `localhost`.
 pub(super) fn compare_listeners(layout: &mut Layout, listeners: &Listeners, here: Option<i32>) {
+    let Layout {
+        brokers, differences, ..
+    } = layout;
+    let telling = || brokers.iter().filter(|it| listeners.contains_key(&it.id));
     for name in BTreeSet::from_iter(listeners.values().flat_map(BTreeMap::keys)) {
-        let answers = |id: i32| {
-            listeners[&id]
-                .get(name)
-                .is_some_and(|(_, has_answered)| *has_answered)
+        let address = |it: &Broker| Some(&listeners[&it.id].get(name)?.0);
+        let is_local = |it: &Broker| address(it).is_some_and(|it| is_loopback(&it.host));
+        // Whoever answers at an address that was copied from another broker's file is that broker.
+        let is_copied = |it: &Broker| {
+            telling().any(|other| address(other) == address(it) && other.replica_count() > it.replica_count())
         };
-        for (&id, own) in listeners.iter().filter(|(id, _)| !answers(**id)) {
-            let is_witness =
-                |it: &&Broker| listeners.contains_key(&it.id) && it.id != id && Some(it.id) != here;
-            if is_usual(layout.brokers.iter().filter(is_witness), |it| answers(it.id)) {
-                let sentence = match own.get(name) {
-                    Some((address, _)) => format!(
-                        "The listener {name} of broker {id} does not answer at {address}, unlike that of the other brokers."
-                    ),
-                    None => format!("Broker {id} lacks the listener {name}, unlike the other brokers."),
-                };
-                layout.differences.of_brokers.insert(id, sentence);
-            }
+        let answers = |it: &Broker| listeners[&it.id].get(name).is_some_and(|it| it.1) && !is_copied(it);
+        for broker @ Broker { id, .. } in telling() {
+            let witnesses = || telling().filter(|it| it.id != *id && (Some(it.id) != here || !is_local(it)));
+            let is_amiss = (!answers(broker) && is_usual(witnesses(), answers))
+                || (is_local(broker) && is_usual(witnesses(), |it| address(it).is_some() && !is_local(it)));
+            let sentence = match address(broker) {
+                _ if !is_amiss => continue,
+                Some(address) => format!(
+                    "The listener {name} of broker {id} does not answer at {address}, unlike that of the other brokers."
+                ),
+                None => format!("Broker {id} lacks the listener {name}, unlike the other brokers."),
+            };
+            differences.of_brokers.insert(*id, sentence);
         }
     }
 }
@@ -130,7 +140,7 @@ mod differences_test {
     #[test]
     fn silent_listener_counts_only_if_that_of_the_brokers_in_use_answers() {
         let found = |answering: &[i32]| {
-            let listener = |id| (Address::new("host", 1), answering.contains(&id));
+            let listener = |id| (Address::new("localhost", id as u16), answering.contains(&id));
             let listeners = (0..6).map(|id| (id, [("CLIENT".to_owned(), listener(id))].into()));
             let mut layout = layout();
             compare_listeners(&mut layout, &listeners.collect(), Some(0));
@@ -139,6 +149,25 @@ mod differences_test {
         assert_eq!(found(&[0, 1, 2]), [3, 4, 5]);
         assert_eq!(found(&[1, 2, 3, 4, 5]), [0]);
         assert!(found(&[0]).is_empty() && found(&[3, 4, 5]).is_empty());
+    }
+
+    #[test]
+    fn answer_at_localhost_or_at_the_address_of_another_broker_does_not_count() {
+        let hosts = ["a", "b", "c", "d", "localhost", "b"];
+        let listener = |host| [("CLIENT".to_owned(), (Address::new(host, 1), true))].into();
+        let mut layout = layout();
+        compare_listeners(&mut layout, &(0..).zip(hosts.map(listener)).collect(), Some(0));
+        assert_eq!(differing(&layout), [4, 5]);
+    }
+
+    #[test]
+    fn usual_settings_stay_when_the_preferred_leader_dies() {
+        let mut layout = Layout::new(roomy_brokers(5), vec![partition("t", 0, 1, &[0, 1, 3])]);
+        layout.brokers[0].is_live = false;
+        let limit = |value: &str| Settings::from([("message.max.bytes", value.to_owned())]);
+        let kinds = [(limit("5"), vec![1]), (limit("1"), vec![3, 4])];
+        compare_settings(&mut layout, &[("t".to_owned(), kinds.into())].into());
+        assert_eq!(differing(&layout), [3, 4]);
     }
 
     #[test]

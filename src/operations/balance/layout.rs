@@ -168,7 +168,7 @@ impl Layout {
         })
     }
 
-    /// A sentence that says why the broker cannot store the partition, or why it would behave differently there.
+    /// Says why the broker cannot store the partition, or why it would behave differently there.
     pub(super) fn objection(&self, broker: i32, partition: &PartitionLayout) -> Option<String> {
         let topic = &partition.name.topic;
         if !self.would_keep_less(broker, partition) {

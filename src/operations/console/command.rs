@@ -278,7 +278,7 @@ fn entrance(
         || client
             .bootstrap
             .iter()
-            .all(|address| sign_on::is_loopback(&address.host));
+            .all(|address| kavka_client::is_loopback(&address.host));
     if call.flags.has(ISSUER) && !is_way_safe && !call.flags.has("allow-insecure") {
         misuse!("The users' tokens would cross the network unencrypted. Use SASL_SSL, or --allow-insecure.");
     }

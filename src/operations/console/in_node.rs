@@ -383,7 +383,7 @@ fn obstacle_to_sign_on(
     }
     let mut advertised = config.advertised_broker_listeners.iter();
     let is_on_loopback =
-        advertised.any(|each| each.listener_name == *name && sign_on::is_loopback(&each.host));
+        advertised.any(|each| each.listener_name == *name && kavka_client::is_loopback(&each.host));
     let is_accepted = protocol.uses_tls() || is_on_loopback || config.get::<bool>(ALLOW_INSECURE)?;
     Ok((!is_accepted).then_some(
         "the users' tokens would cross the network without TLS, which needs kavka.console.allow.insecure=true",

@@ -64,7 +64,8 @@ fn corrected_quota_of_any_kind_ends_a_long_pause() {
     let create = CreateTopicsRequest::default()
         .with_timeout_ms(30_000)
         .with_topics(vec![topic::creatable("wide", 20, &[])]);
-    let uses: [(_, _, &dyn Fn(&mut Client) -> i32); 3] = [
+    type Use<'a> = &'a dyn Fn(&mut Client) -> i32;
+    let uses: [(_, _, Use<'_>); 3] = [
         ("producer_byte_rate", 1.0, &|it| {
             it.call(9, &produce_request("t", 0, -1, large_batch(10_000)))
                 .throttle_time_ms

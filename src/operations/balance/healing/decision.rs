@@ -251,7 +251,18 @@ impl Decider {
                 .iter()
                 .any(|id| orders.in_maintenance.contains(id))
         });
+        let meets_difference = course.waiting.iter().any(|change| {
+            let mut targets = change.moves.iter().filter(|it| it.to.broker != it.from.broker);
+            targets.any(|it| {
+                survey
+                    .layout
+                    .differences
+                    .of(it.to.broker, &change.partition.topic)
+                    .is_some()
+            })
+        });
         if !are_tasks_sound
+            || (meets_difference && !course.kind.is_urgent())
             || meets_maintenance
             || orders.mode != HealingMode::On
             || !self.watch.holds(&Condition::Calm)

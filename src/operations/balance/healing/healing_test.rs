@@ -588,3 +588,13 @@ fn forecast_is_that_of_the_plan() {
         "{stage:?}"
     );
 }
+
+#[test]
+fn fill_ends_when_its_broker_begins_to_differ() {
+    let mut model = Model::new(4, 3, None);
+    while model.run_minutes(1) == 0 {}
+    let count = model.count(3);
+    assert!(count < 18);
+    with_other_limit_on(&mut model, 3);
+    assert_eq!((model.run_minutes(100), model.count(3)), (0, count));
+}

@@ -150,6 +150,18 @@ impl Goal {
     }
 }
 
+impl Plan {
+    /// The changes that leave a partition in fewer racks. That of a broker that is down is lost already.
+    pub(crate) fn narrowing<'a>(&'a self, layout: &'a Layout) -> impl Iterator<Item = &'a Change> {
+        let racks = |ids: &[i32]| {
+            BTreeSet::from_iter(ids.iter().filter_map(|id| layout.broker(*id)?.rack.as_ref())).len()
+        };
+        self.changes
+            .iter()
+            .filter(move |it| racks(&it.after) < racks(&it.before))
+    }
+}
+
 impl Change {
     pub(crate) fn bytes_to_copy(&self) -> u64 {
         self.bytes.saturating_mul(self.moves.len() as u64)

@@ -24,8 +24,8 @@ struct DrainRank {
     loses_rack: bool,
     exceeds_fill_mark: bool,
     changes_broker: bool,
-    rack_gain: Reverse<i32>,
     differs: bool,
+    rack_gain: Reverse<i32>,
     crowding: Crowding,
 }
 
@@ -97,8 +97,8 @@ fn drain_target(state: &State<'_>, partition: usize, from: usize, to: usize) -> 
         loses_rack: rack_gain < 0,
         exceeds_fill_mark: spot_below_fill.is_none(),
         changes_broker,
-        rack_gain: Reverse(rack_gain),
         differs: state.differs(partition, to),
+        rack_gain: Reverse(rack_gain),
         crowding: crowding(state, partition, to),
     };
     Some((rank, spot))

@@ -26,10 +26,12 @@ const PAUSE: Duration = Duration::from_millis(300);
 
 pub(crate) async fn run(call: &Call) -> ToolResult {
     let cluster = call.cluster()?;
+    let mut drain = Run::new(call, &cluster)?;
+    drain.keeps_racks = !call.flags.has("accept-fewer-racks");
     let mut retirement = Retirement {
         call,
         cluster: &cluster.with_timeouts(CALL_TIMEOUT, CALL_TIMEOUT),
-        drain: Run::new(call, &cluster)?,
+        drain,
         node: call.flags.number("node")?.unwrap_or_default(),
         consent: Consent {
             to_loss: call.flags.has("accept-loss"),
@@ -119,7 +121,7 @@ impl Retirement<'_> {
             plan::assume_cancelled(&mut layout, &facts);
             let plan = planner::plan(&layout, &self.drain.wishes);
             objections.extend(plan::objection_to_drain(&layout, &plan, self.node));
-            objections.extend(plan::objection_to_racks(&facts, &plan, self.consent));
+            objections.extend(plan::objection_to_racks(&layout, &plan, self.consent));
             // A drain that is carried out shows its own plan.
             if plan.refusal.is_none() && !self.call.flags.has("execute") {
                 self.drain.show(&layout, &plan);
@@ -239,7 +241,7 @@ impl Retirement<'_> {
             Step::Unregister => {
                 self.forget_configs(facts, file)?;
                 let was_voter = self.taken.contains(&Step::LeaveQuorum);
-                self.is_known |= steps::unregister(call, cluster, node, was_voter).await?;
+                self.is_known |= steps::unregister(call, cluster, node, was_voter, self.is_known).await?;
             }
             Step::GiveUp => steps::give_up(call, cluster, facts).await?,
         }

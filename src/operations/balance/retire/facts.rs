@@ -51,11 +51,6 @@ pub(super) async fn gather(cluster: &Cluster, node: i32) -> ToolResult<Facts> {
         unfenced,
         registered,
         nodes,
-        racks: registrations
-            .nodes
-            .iter()
-            .map(|it| (it.node.id, it.node.rack.clone()))
-            .collect(),
         may_hold_hidden_topics: false,
         // Apache Kafka's controller gives no report.
         controller_clears_configs: report.is_some(),

@@ -1,6 +1,6 @@
 //! Decides which steps are left of a retirement, and what speaks against them. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::executor::schedule::has_old_copy;
 use crate::layout::{Layout, PartitionLayout};
@@ -25,8 +25,6 @@ pub(super) struct Facts {
     pub(super) registered: BTreeSet<i32>,
     /// Those, and the voters.
     pub(super) nodes: BTreeSet<i32>,
-    /// The rack of each registered broker. Those without one count as one rack.
-    pub(super) racks: BTreeMap<i32, Option<String>>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -247,17 +245,8 @@ pub(super) fn objection_to_drain(layout: &Layout, plan: &Plan, node: i32) -> Opt
     Some(Objection::NoRoom(stuck.name.clone()))
 }
 
-/// The partitions do without the rack of a broker that is down already, so its moves can only help them.
-pub(super) fn objection_to_racks(facts: &Facts, plan: &Plan, consent: Consent) -> Option<Objection> {
-    if consent.to_fewer_racks || !facts.unfenced.contains(&facts.node) {
-        return None;
-    }
-    let racks =
-        |brokers: &[i32]| BTreeSet::from_iter(brokers.iter().filter_map(|id| facts.racks.get(id))).len();
-    let mut narrowed = plan
-        .changes
-        .iter()
-        .filter(|it| racks(&it.after) < racks(&it.before));
+pub(super) fn objection_to_racks(layout: &Layout, plan: &Plan, consent: Consent) -> Option<Objection> {
+    let mut narrowed = plan.narrowing(layout).filter(|_| !consent.to_fewer_racks);
     let first = narrowed.next()?.partition.clone();
     Some(Objection::FewerRacks(1 + narrowed.count(), first))
 }

@@ -205,23 +205,24 @@ fn drain_that_cannot_end_is_refused() {
 
 #[test]
 fn losing_a_rack_needs_consent() {
-    let objection = |mut facts: Facts, racks: [i32; 4], replicas: &[i32], consent| {
+    let objection = |first: i32, racks: [i32; 4], replicas: &[i32], consent| {
         let brokers = Vec::from_iter(
             (1..)
                 .zip(racks)
+                .filter(|(id, _)| *id >= first)
                 .map(|(id, rack)| broker(id, Some(rack), &[9 * GIB])),
         );
-        facts.racks = brokers.iter().map(|it| (it.id, it.rack.clone())).collect();
         let mut wishes = Wishes::default();
         wishes.drain.brokers.insert(1);
         let layout = Layout::new(brokers, vec![partition("t", 0, GIB, replicas)]);
-        objection_to_racks(&facts, &planner::plan(&layout, &wishes), consent)
+        objection_to_racks(&layout, &planner::plan(&layout, &wishes), consent)
     };
-    let (up, none, alone) = (|| running(4, &[]), Consent::default(), [1, 2, 3, 3]);
+    // The brokers below the first are down.
+    let (up, dead, none, alone) = (1, 2, Consent::default(), [1, 2, 3, 3]);
     let expected = Objection::FewerRacks(1, TopicPartition::new("t", 0));
-    assert_eq!(objection(up(), alone, &[1, 2, 3], none), Some(expected));
-    assert_eq!(objection(up(), alone, &[1, 2, 3], ALL), None);
-    assert_eq!(objection(dead(4, &[]), alone, &[1, 2, 3], none), None);
-    assert_eq!(objection(up(), alone, &[1, 2], none), None);
-    assert_eq!(objection(up(), [1, 2, 3, 1], &[1, 2, 3], none), None);
+    assert_eq!(objection(up, alone, &[1, 2, 3], none), Some(expected));
+    assert_eq!(objection(up, alone, &[1, 2, 3], ALL), None);
+    assert_eq!(objection(dead, alone, &[1, 2, 3], none), None);
+    assert_eq!(objection(up, alone, &[1, 2], none), None);
+    assert_eq!(objection(up, [1, 2, 3, 1], &[1, 2, 3], none), None);
 }

@@ -54,6 +54,7 @@ pub(super) async fn unregister(
     cluster: &Cluster,
     node: i32,
     was_voter: bool,
+    is_known: bool,
 ) -> ToolResult<bool> {
     let was_controller = match cluster.unregister_controller(node).await {
         Err(error) if error.code() == ErrorCode::UnsupportedVersion => {
@@ -67,14 +68,16 @@ pub(super) async fn unregister(
         }
         result => was_there(result, ErrorCode::ControllerIdNotRegistered)?,
     };
-    match cluster.retire_node(node).await {
-        Err(error) if error.code() == ErrorCode::BrokerIdNotRegistered => return Ok(was_controller),
-        Ok(false) => call.out.note(&format!(
-            "The active controller cannot keep a retired node out. Never start node {node} again."
-        )),
-        Ok(true) => {}
-        Err(error) => return Err(error.into()),
-    }
+    let cause = match cluster.retire_node(node).await {
+        Ok(true) => return Ok(true),
+        Ok(false) => "The active controller cannot keep a retired node out.",
+        Err(error) if error.code() != ErrorCode::BrokerIdNotRegistered => return Err(error.into()),
+        Err(_) if is_known || was_controller => {
+            "The cluster does not know its disks, and cannot keep it out."
+        }
+        Err(_) => return Ok(false),
+    };
+    call.out.note(&format!("{cause} Never start node {node} again."));
     Ok(true)
 }
 

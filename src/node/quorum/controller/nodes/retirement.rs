@@ -80,7 +80,7 @@ mod retirement_test {
 
     /// Starts broker 3 after the session of its last process has expired.
     fn registers(fixture: &mut Fixture, directories: &[Uuid]) -> bool {
-        fixture.now_ms = fixture.now_ms + 60_000;
+        fixture.now_ms += 60_000;
         let mut request = registration(3, fixture.random.u128(..));
         request.log_dirs = directories.to_vec();
         fixture.register(&request).is_ok()

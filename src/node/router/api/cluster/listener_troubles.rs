@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use kavka_client::Address;
+use kavka_client::{Address, is_loopback};
 use kavka_concepts::node_report::TroubleKind;
 use kavka_concepts::trouble_list::TroubleList;
 use kavka_metadata::MetadataImage;
@@ -48,8 +48,4 @@ pub(super) fn add_listener_troubles(
             }
         }
     }
-}
-
-fn is_loopback(host: &str) -> bool {
-    matches!(host, "localhost" | "::1") || host.starts_with("127.")
 }

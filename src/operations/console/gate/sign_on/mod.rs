@@ -26,5 +26,5 @@ mod renewal;
 
 pub(crate) use bearer::MECHANISM;
 pub(crate) use flow::{BEGIN_PAGE, RETURN_PAGE, begin, finish, redirect_uri};
-pub(crate) use provider::{IdentityProvider, SignOnSettings, is_loopback};
+pub(crate) use provider::{IdentityProvider, SignOnSettings};
 pub(crate) use renewal::{SessionTokens, renew_or_end};

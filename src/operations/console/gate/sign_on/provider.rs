@@ -2,7 +2,6 @@
 //!
 //! The provider is first asked when a user logs in, so that its outage cannot keep a node from starting.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
@@ -18,6 +17,7 @@ use super::attempt::SignOnAttempt;
 use super::id_token::ExpectedClaims;
 use super::{parameters, reason};
 use crate::gate::{entrance, secret};
+use kavka_client::is_loopback;
 use kavka_config::ConfigError;
 use kavka_config::java::{jvm_options::system_property, jvm_proxy};
 use kavka_security::https_client;
@@ -330,11 +330,6 @@ fn is_second(
         ))),
         word => Ok(word.map(|word| word == second)),
     }
-}
-
-pub(crate) fn is_loopback(host: &str) -> bool {
-    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
-    host == "localhost" || address.is_ok_and(|address| address.is_loopback())
 }
 
 /// Returns `None` for a URL that holds a login, or that leads to another machine without TLS.

@@ -1,12 +1,12 @@
 //! Findings about a quorum that works, but that one loss would stop. Pure.
 
-use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::diagnosis::Case;
 use crate::diagnosis::finding::{Finding, Kind, Level};
 use crate::diagnosis::wording::{name, named};
 use crate::overview::Voter;
+use kavka_client::is_loopback;
 use kavka_cluster_client::Node;
 
 const STOPS: &str = "no leader can be elected, and no topic or config can be changed";
@@ -26,10 +26,6 @@ pub(super) fn findings(case: &Case<'_>) -> Option<Finding> {
         .or_else(|| behind(voters))
         .or_else(|| in_one_place(case, voters, "host", host_of, remote_host))
         .or_else(|| in_one_place(case, voters, "rack", rack_of, |node| node.rack.clone()))
-}
-
-fn is_loopback(host: &str) -> bool {
-    host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
 }
 
 fn too_few(case: &Case<'_>, voters: &[Voter]) -> Option<Finding> {

@@ -55,7 +55,7 @@ pub struct HealerJudge {
     pub emptied: BTreeSet<i32>,
     /// The broker on which the topics would behave differently.
     pub unfit: Option<i32>,
-    /// The topics for which that broker may have counted as the usual one, because it led or had most of them.
+    /// The topics for which that broker may have counted as the usual one, as their leader or main home.
     at_home_on_unfit: BTreeSet<Arc<str>>,
     pub retired: Option<i32>,
     /// When a broker, a disk or the administrator last gave a reason to move something.
@@ -221,7 +221,9 @@ impl HealerJudge {
                 .flatten()
                 .filter(|id| image.cluster.is_active(**id));
             let (here, elsewhere): (Vec<i32>, Vec<i32>) = running.partition(|id| **id == unfit);
-            if targets.iter().any(|it| it[0] == unfit) || (!here.is_empty() && here.len() >= elsewhere.len())
+            if targets.iter().any(|it| {
+                it[0] == unfit || it.iter().find(|id| image.cluster.is_active(**id)) == Some(&unfit)
+            }) || (!here.is_empty() && here.len() >= elsewhere.len())
             {
                 self.at_home_on_unfit.insert(topic.name.clone());
             }

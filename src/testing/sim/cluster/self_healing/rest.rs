@@ -138,7 +138,7 @@ fn is_whole(world: &World) -> bool {
     is_on(&world.metadata()) && are_all_open && world.setup.healing.unwrap().unfit.is_none()
 }
 
-/// Describes a partition that lacks a rack in which nobody has emptied a broker, although the cluster is whole.
+/// Describes a partition of a whole cluster that lacks a rack in which nobody has emptied a broker.
 fn partition_in_too_few_racks(world: &World) -> Option<String> {
     let (image, invariants, healing) = (world.metadata(), world.invariants.borrow(), world.setup.healing?);
     let emptied = &invariants.healer.as_ref().unwrap().emptied;
