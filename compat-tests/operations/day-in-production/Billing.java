@@ -9,9 +9,11 @@ import org.apache.kafka.streams.kstream.*;
 public class Billing {
     public static void main(String[] args) throws Exception {
         Path login = Path.of(args[0]);
+        // With ten commits a second, it would fall behind for good on a busy machine with a debug build.
+        var exactlyOnce = Map.of("processing.guarantee", "exactly_once_v2", "commit.interval.ms", "2000");
         var applications = List.of(
             start(login, "billing-reporter", "billing-reports", Map.of()),
-            start(login, "billing-invoicer", "billing-invoices", Map.of("processing.guarantee", "exactly_once_v2")));
+            start(login, "billing-invoicer", "billing-invoices", exactlyOnce));
         System.in.readAllBytes();
         var leaving = CloseOptions.groupMembershipOperation(CloseOptions.GroupMembershipOperation.LEAVE_GROUP);
         for (KafkaStreams application : applications) application.close(leaving);

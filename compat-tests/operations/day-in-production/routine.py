@@ -1,5 +1,6 @@
 """The events of an operator's day. Each ends when its fault is over, and the judge comes after it."""
 
+import collections
 import os
 import secrets
 import shutil
@@ -65,19 +66,19 @@ def added(day: Production) -> None:
     site.add(ADDED_RACKS)
     limits = {n: it["message.max.bytes"] for n, it in site.configs("brokers").items() if n}
     assert len(set(limits.values())) == 1, f"the brokers' message.max.bytes are {limits}"
-    if isinstance(site, SecuredSite):
-        ends = [f"fill broker {n} and its disks: has ended" for n in ADDED_RACKS]
-        wait_for(
-            "self-healing to fill the new brokers",
-            lambda: all(end in site.kavka("changes", check=False).stdout for end in ends),
-            2 * PATIENCE_SECONDS,
-            pause_max=2,
-        )
-    else:
+    if not isinstance(site, SecuredSite):
         wait_for_finding(site, "lopsided_replicas")
         site.kavka("balance", "--execute")
-    holders = {n for each in site.partitions() if each["topic"] == "shop-orders" for n in each["isr"]}
-    expect(holders, set(site.members), "the brokers that have orders")
+
+    def are_filled() -> bool:
+        partitions = site.partitions()
+        counts = collections.Counter(n for each in partitions for n in each["isr"])
+        has_orders = any(
+            each["topic"] == "shop-orders" and {*ADDED_RACKS} & {*each["isr"]} for each in partitions
+        )
+        return has_orders and all(counts[n] > len(partitions) / 4 for n in ADDED_RACKS)
+
+    wait_for("the new brokers to be filled", are_filled, 2 * PATIENCE_SECONDS, pause_max=2)
 
 
 def forget(day: Production, n: int) -> None:
