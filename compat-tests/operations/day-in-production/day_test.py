@@ -54,7 +54,7 @@ def main() -> None:
     assert os.getpid() == 1, "`run` must give this test its namespaces"
     name, began = sys.argv[1], time.monotonic()
     home, is_secured = Path(tempfile.mkdtemp(prefix=f"kavka-{name}-day-")), name != "plain"
-    day = Production(home, is_secured)
+    day = Production(home, is_secured, is_short=name == "short")
     with day.disks.delayed(SYNC_MS):
         live(day, name, is_secured)
     count = sum(len(it.acknowledged) for it in day.work.promises().values())

@@ -21,15 +21,22 @@ SHORT_TIMES = {
     "log.retention.check.interval.ms": 5000,
     "remote.log.manager.task.interval.ms": 5000,
 }
+# The short day saves the processor time that the 150 partitions of these topics cost a debug build.
+FEW_PARTITIONS = {
+    "offsets.topic.num.partitions": 5,
+    "transaction.state.log.num.partitions": 5,
+    "rlmm.config.remote.log.metadata.topic.num.partitions": 3,
+}
 
 
 class Production:
-    def __init__(self, home: Path, is_secured: bool) -> None:
+    def __init__(self, home: Path, is_secured: bool, is_short: bool) -> None:
         self.machines, self.disks, self.store = Machines(home, RESTORED_HOST), SlowDisk(home), home / "store"
         self.store.mkdir()
 
         def site(name: str, settings: dict[str, object]) -> Site:
             if is_secured:
+                settings |= FEW_PARTITIONS if is_short else {}
                 return SecuredSite(self.machines, name, self.disks.environment, settings)
             return PlainSite(self.machines, name, self.disks.environment)
 

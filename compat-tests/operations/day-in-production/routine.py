@@ -218,5 +218,5 @@ WHOLE = [
 DAYS = {
     "secured": WHOLE,
     "plain": [event for event in WHOLE if event is not new_password],
-    "short": [changed_setting, grown_topic, restored_from_snapshots],
+    "short": [grown_topic, restored_from_snapshots],
 }
