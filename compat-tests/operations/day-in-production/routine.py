@@ -150,7 +150,7 @@ def retired_node_reboots(day: Production) -> None:
     n = 2
     day.site.start(n)
     assert day.machines.running.pop(n).wait(PATIENCE_SECONDS), "it has exited without an error"
-    assert "retired" in (day.machines.home / f"host{n}.log").read_text().splitlines()[-1]
+    assert "was retired" in (day.machines.home / f"host{n}.log").read_text(), "it has not said why it exits"
 
 
 def new_password(day: Production) -> None:
