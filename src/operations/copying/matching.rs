@@ -115,6 +115,10 @@ pub(crate) async fn match_tails_within(
             Err(error) => drop(verdicts.insert(tail.source.name.clone(), Err(error))),
         }
     }
+    // A log that was deleted up to the copy's end has nothing to compare, and would refuse the fetch.
+    let names = Vec::from_iter(open.iter().map(|(tail, _)| tail.source.name.clone()));
+    let starts = some_offsets(source, &names, EARLIEST).await.unwrap_or_default();
+    open.retain(|(tail, _)| starts.get(&tail.source.name) != Some(&Ok(tail.end)));
     for batches_at_once in BATCHES_AT_ONCE {
         let tails = open.iter().map(|(tail, _)| *tail);
         let equal = Box::pin(with_equal_last_batch(
@@ -126,10 +130,6 @@ pub(crate) async fn match_tails_within(
         .await;
         open.retain(|(tail, _)| !equal.contains(&tail.source.name));
     }
-    // A log that was deleted up to the copy's end has nothing to compare.
-    let names = Vec::from_iter(open.iter().map(|(tail, _)| tail.source.name.clone()));
-    let starts = some_offsets(source, &names, EARLIEST).await.unwrap_or_default();
-    open.retain(|(tail, _)| starts.get(&tail.source.name) != Some(&Ok(tail.end)));
     // Those that are slow must not always come first.
     fastrand::shuffle(&mut open);
     let began = Instant::now();

@@ -10,6 +10,7 @@ use super::appends::{Load, Log};
 use super::routes::topic_in;
 use crate::history;
 use kavka_cluster_client::mirror_state::{Change, Loss, State, TopicEntry};
+use kavka_config::topic_guards::is_purged_by_streams;
 use kavka_copying::batches::Copies;
 use kavka_copying::following::{Attempt, Member, Route};
 use kavka_copying::matching::{LastCopied, Tail, end_of};
@@ -79,8 +80,9 @@ impl<'a> Copier<'a> {
                 .unwrap_or_else(|| history::first_entry(&route.source));
             if *offset > answer.log_end.max(entry.skipped_to) {
                 entry.skipped_to = *offset;
-                // What was deleted before the mirror began is no loss.
-                if let Some(topic) = topic_in(state, route).filter(|_| old.is_some()) {
+                // What was deleted before the mirror began is no loss, nor is what Streams has processed.
+                let is_loss = old.is_some() && !is_purged_by_streams(&name.topic);
+                if let Some(topic) = topic_in(state, route).filter(|_| is_loss) {
                     let text = format!(
                         "The source deleted the offsets {} to {} of {name} before they were copied.",
                         answer.log_end,
