@@ -134,7 +134,7 @@ class Twin(Cluster):
 
     def age_segments(self, partition: steps.Partition) -> None:
         """kavka spares a segment for up to a day after its last append, which the time of its file tells."""
-        seconds = time.time() - (steps.DAY_MS + steps.HOUR_MS) / 1000
+        seconds = time.time() - (twin_records.DAY_MS + twin_records.HOUR_MS) / 1000
         for file in self._segment_files(partition):
             with contextlib.suppress(FileNotFoundError):
                 if file.stat().st_size:

@@ -101,6 +101,8 @@ impl Destination {
         let (of_brokers, mut with_three_replicas) = (self.min_isr_of_brokers().await, None);
         if of_brokers == Some(1)
             && let Some(name) = names.iter().find(|name| here.topic(name).is_err())
+            // With fewer brokers the trial is refused, which `kavka status` would report.
+            && self.broker_count().await.is_ok_and(|count| count >= 3)
             && let Ok(configs) = self.configs_if_created(name, 1, 3, &Values::new()).await
         {
             with_three_replicas = number(&configs, MIN_ISR);
