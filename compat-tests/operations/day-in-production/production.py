@@ -22,11 +22,8 @@ SHORT_TIMES = {
     "remote.log.manager.task.interval.ms": 5000,
 }
 # The short day saves the processor time that the 150 partitions of these topics cost a debug build.
-FEW_PARTITIONS = {
-    "offsets.topic.num.partitions": 5,
-    "transaction.state.log.num.partitions": 5,
-    "rlmm.config.remote.log.metadata.topic.num.partitions": 3,
-}
+FEW_PARTITIONS = {"offsets.topic.num.partitions": 5, "transaction.state.log.num.partitions": 5}
+FEW_PARTITIONS_OF_TIERING = {"rlmm.config.remote.log.metadata.topic.num.partitions": 3}
 
 
 class Production:
@@ -40,7 +37,8 @@ class Production:
                 return SecuredSite(self.machines, name, self.disks.environment, settings)
             return PlainSite(self.machines, name, self.disks.environment)
 
-        self.site = site("prod", {"kavka.remote.storage.url": self.store, **SHORT_TIMES})
+        tiering = {"kavka.remote.storage.url": self.store, **(FEW_PARTITIONS_OF_TIERING if is_short else {})}
+        self.site = site("prod", {**tiering, **SHORT_TIMES})
         self.standby, self.restored = site("standby", {}), site("restored", {})
         self.teams, self.work = TeamFiles(self.site), Workloads(self.site)
         self.copiers = Copiers(self.site, self.standby)

@@ -239,7 +239,7 @@ mod settings_test {
             ("topics=*-eu", "Write '.*-eu'"),
             ("clusters=a,b", "MirrorMaker 2"),
             ("tasks.max=1\ntopics.blacklist=a", "Is topics.exclude meant?"),
-            ("topics=*", "orders.* or .*"),
+            ("topics=*", "Write '.*'"),
             ("sasl.mechanism=PLAIN", "needs source. or destination."),
             ("source.security.protocol=TLS", "of the source"),
             ("bytes.per.second=0", "50MB"),

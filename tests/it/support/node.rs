@@ -80,7 +80,8 @@ impl Node {
     /// Starts node 1 on a copy of a data directory; with `static_quorum` its controller stands in
     /// controller.quorum.voters.
     pub fn start_on(data: &Path, static_quorum: bool) -> Node {
-        let mut node = Node::new(Vec::new(), &[]);
+        // Some of these directories hold ACLs.
+        let mut node = Node::new(Vec::new(), &[("kavka.unenforced.acls.allowed", "true")]);
         if static_quorum {
             let voters = format!("1@127.0.0.1:{}", node.controller_port);
             node.overrides

@@ -369,7 +369,10 @@ fn broker_without_tiered_storage_gets_no_tiered_replica() {
 fn partitions_in_too_few_racks_are_named_and_then_spread() {
     let mut cluster = formatted(4);
     for (id, rack) in (1..).zip(["east", "east", "west", "west"]) {
-        cluster.node(id).configure(&[("broker.rack", rack)]);
+        // Until each broker has sent some heartbeats, another one may take over the healing.
+        cluster
+            .node(id)
+            .configure(&[("broker.rack", rack), ("broker.heartbeat.interval.ms", "100")]);
     }
     let mut cluster = cluster.started();
     create_with_records(&cluster, "orders", &[&[1, 2], &[3, 4], &[1, 3], &[2, 4]], &[]);

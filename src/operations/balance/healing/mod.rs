@@ -150,6 +150,7 @@ impl Term<'_> {
         if !stored.journal.is_empty() {
             site.write_next_revision().await?;
             self.decider.resume(&stored.tasks);
+            self.teller.resume(&stored.tasks);
         }
         let mut executor = Executor::new(&site, stored.journal);
         loop {

@@ -1,7 +1,9 @@
 //! Gives the broker the healer's report, and writes what is new in it to the log and the audit trail.
 
+use std::collections::BTreeSet;
 use std::mem::discriminant;
 
+use super::Task;
 use kavka_activity::healing_link::HealingLink;
 use kavka_concepts::activity::changes::{Actor, Change, ChangeOutcome, Deed, ResourceKind};
 use kavka_concepts::self_healing::{HEALER_CLIENT_ID, HealingMode, HealingReport, HealingStage, HealingTask};
@@ -27,6 +29,22 @@ impl<'a> Teller<'a> {
             tasks: Vec::new(),
             last_ended: None,
             failures_in_a_row: 0,
+        }
+    }
+
+    /// Takes up the tasks of a former healer, so that their end is told even if no move is left.
+    pub(super) fn resume(&mut self, tasks: &BTreeSet<Task>) {
+        if self.tasks.is_empty() {
+            self.tasks
+                .extend(tasks.iter().map(|&(purpose, broker)| HealingTask {
+                    purpose,
+                    broker,
+                    stage: HealingStage::Running {
+                        partitions: 0,
+                        bytes: 0,
+                    },
+                    unmovable: None,
+                }));
         }
     }
 

@@ -133,6 +133,24 @@ impl Healing {
     pub fn rack_of(&self, id: i32) -> Option<i32> {
         id.checked_rem(self.racks)
     }
+
+    fn configure(&self, id: i32, host: i32, listeners: &str, set: &mut dyn FnMut(&str, &str)) {
+        set("kavka.self.healing.delay.ms", &self.delay_ms.to_string());
+        if let Some(rack) = self.rack_of(id) {
+            set("broker.rack", &rack.to_string());
+        }
+        let (is_broker, is_unfit) = (listeners.starts_with("PLAINTEXT"), self.unfit == Some(id));
+        if is_broker && self.has_client_listener {
+            let with_port = |port| format!("{listeners},CLIENT://{}:{port}", SimHost::ip_of(host));
+            let port = if is_unfit { CLOSED_PORT } else { CLIENT_PORT };
+            set("listeners", &with_port(CLIENT_PORT));
+            set("advertised.listeners", &with_port(port));
+            let protocols = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,CLIENT:PLAINTEXT";
+            set("listener.security.protocol.map", protocols);
+        } else if is_unfit {
+            set("message.max.bytes", "1000000");
+        }
+    }
 }
 
 pub enum Formatting {
@@ -335,31 +353,11 @@ impl Setup {
             // Only every other node compresses, so the bucket gets segments of both kinds.
             set("rsm.config.compression.enabled", &(id % 2 == 0).to_string());
         }
-        if let Some(healing) = self.healing {
-            set("kavka.self.healing.delay.ms", &healing.delay_ms.to_string());
-            if let Some(rack) = healing.rack_of(id) {
-                set("broker.rack", &rack.to_string());
-            }
-        }
         for (key, value) in own {
             set(key, &value);
         }
-        match self.healing.filter(|_| self.brokers.contains(&id)) {
-            Some(healing) if healing.has_client_listener => {
-                let with_port =
-                    |port| format!("{},CLIENT://{}:{port}", listeners.join(","), SimHost::ip_of(host));
-                let port = if healing.unfit == Some(id) {
-                    CLOSED_PORT
-                } else {
-                    CLIENT_PORT
-                };
-                set("listeners", &with_port(CLIENT_PORT));
-                set("advertised.listeners", &with_port(port));
-                let protocols = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,CLIENT:PLAINTEXT";
-                set("listener.security.protocol.map", protocols);
-            }
-            Some(healing) if healing.unfit == Some(id) => set("message.max.bytes", "1000000"),
-            _ => {}
+        if let Some(healing) = self.healing {
+            healing.configure(id, host, &listeners.join(","), &mut set);
         }
         for (key, value) in self.timings.get(&id).into_iter().flatten() {
             set(key, &value.to_string());

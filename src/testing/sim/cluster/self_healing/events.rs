@@ -125,20 +125,24 @@ impl Event {
                 let dirs = pick(&["*", pick(setup.log_dirs()), UNSET]);
                 self.ask(world, ConfigResource::broker(id), CORDONED, dirs);
             }
-            Self::Throttle if fastrand::bool() => {
-                let key = pick(&[LEADER_RATE, FOLLOWER_RATE, LOG_DIR_RATE]);
-                let resource = pick(&[&cluster, &cluster, &ConfigResource::broker(id)]).clone();
-                self.ask(world, resource, key, pick(&["20000", "50000", UNSET]));
-            }
-            Self::Throttle => {
-                // The healer could not tell an entry that names a real broker from its own.
-                let (key, list) = (
-                    pick(&[LEADER_REPLICAS, FOLLOWER_REPLICAS]),
-                    pick(&["*", "0:99", UNSET]),
-                );
-                self.ask(world, ConfigResource::topic(&partition.topic), key, list);
-            }
+            Self::Throttle => self.throttle(world, id, &partition),
             Self::AbsentRack | Self::Join | Self::UnfitJoin | Self::FailedDisk => {}
+        }
+    }
+
+    fn throttle(self, world: &World, id: HostId, partition: &TopicPartition) {
+        if fastrand::bool() {
+            let (cluster, key) = (
+                ConfigResource::broker_default(),
+                pick(&[LEADER_RATE, FOLLOWER_RATE, LOG_DIR_RATE]),
+            );
+            let resource = pick(&[&cluster, &cluster, &ConfigResource::broker(id)]).clone();
+            self.ask(world, resource, key, pick(&["20000", "50000", UNSET]));
+        } else {
+            // The healer could not tell an entry that names a real broker from its own.
+            let list = pick(&["*", "0:99", UNSET]);
+            let key = pick(&[LEADER_REPLICAS, FOLLOWER_REPLICAS]);
+            self.ask(world, ConfigResource::topic(&partition.topic), key, list);
         }
     }
 
