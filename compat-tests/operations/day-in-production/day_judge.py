@@ -43,6 +43,9 @@ def findings_of(site: Site) -> list[Struct]:
 def wait_until_quiet(site: Site) -> None:
     def is_quiet() -> bool:
         if findings := findings_of(site):
+            # The controller picks the first leader of each topic by chance, which can leave uneven shares.
+            if all("preferred leaders, but" in it["title"] for it in findings):
+                site.kavka("balance", "--execute")
             raise OSError("; ".join(f"{it['kind']}: {it['title']}" for it in findings))
         return True
 
