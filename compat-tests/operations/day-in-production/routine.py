@@ -32,7 +32,9 @@ def morning(day: Production) -> None:
 def return_leaderships(site: Site) -> None:
     """By default, a cluster takes five minutes for that."""
     if not isinstance(site, SecuredSite):
-        site.kavka("leader-election", "--election-type", "preferred", "--all-topic-partitions")
+        election = ("leader-election", "--election-type", "preferred", "--all-topic-partitions")
+        # It fails until each preferred leader is in sync.
+        wait_for("the preferred leaders", lambda: not site.kavka(*election, check=False).returncode)
 
 
 def roll(day: Production) -> None:
