@@ -12,6 +12,7 @@ use kavka_concepts::OwnTopic;
 use kavka_concepts::activity::clients::node_that_replicates_as;
 use kavka_concepts::node_report::TroubleKind;
 use kavka_concepts::refusals::{Example, Refusal, RefusalKind, Subject};
+use kavka_config::topic_guards::is_purged_by_streams;
 use kavka_protocol::ErrorCode;
 use kavka_shell::units::counted;
 
@@ -43,6 +44,13 @@ struct Sum<'a> {
     example: &'a Example,
 }
 
+/// Kafka Streams deletes the records that it has processed, whether or not a mirror or a backup has them yet.
+fn is_overtaken_by_streams(refusal: &Refusal, latest: &Example) -> bool {
+    matches!(refusal.kind, RefusalKind::Error { code, .. } if code == ErrorCode::OffsetOutOfRange.code())
+        && matches!(&refusal.subject, Some(Subject::Topic(name)) if is_purged_by_streams(name))
+        && latest.client_id.starts_with("kavka-")
+}
+
 pub(super) fn findings(case: &Case<'_>, known: &[Finding]) -> Vec<Finding> {
     // The troubles of nodes, disks and partitions explain why leaders and coordinators are missing.
     let has_trouble = known
@@ -67,7 +75,8 @@ pub(super) fn findings(case: &Case<'_>, known: &[Finding]) -> Vec<Finding> {
         {
             continue;
         }
-        if schema_checks::explains(known, latest.message.as_deref().unwrap_or_default()) {
+        let message = latest.message.as_deref().unwrap_or_default();
+        if schema_checks::explains(known, message) || is_overtaken_by_streams(refusal, latest) {
             continue;
         }
         let sum = sums.entry(refusal).or_insert(Sum {
