@@ -57,6 +57,9 @@ def create_idle(it: Comparison, group: str, changelogs: Sequence[str]) -> None:
     join(
         it, group, "gone", [{"subtopologyId": "0", "sourceTopics": ["st-in"], "stateChangelogTopics": state}]
     )
+    # kavka answers this once it has noted the subscription, so both tools meet the same notes.
+    asked = [{"name": "st-in", "partitionIndexes": [2]}]
+    raw.ask(it, "OffsetFetch", 9, groups=[{"groupId": group, "topics": asked}])
     beat(it, group, "gone", -1)
     raw.commit(it, group, {**INPUT, "st-between": [1]}, leader_epoch=0)
 
@@ -181,6 +184,8 @@ def changes(it: Comparison) -> None:
             [raw.has_topic(it, name) for name in topics],
         )
 
+    # On kavka, only a group that has committed keeps its start on the empty partition.
+    create_idle(it, "st-1", topics)
     reset = f"{TO_LATEST} --execute"
     same(reset)
     same(f"{reset} --delete-all-internal-topics")
