@@ -131,10 +131,13 @@ fn copies_get_the_replicas_and_the_minimum_of_their_source() {
 fn revoked_acl_is_named_and_a_source_that_suddenly_has_none_holds_up_new_topics() {
     let (source, node) = (Node::start(&SECURED), Node::start(&SECURED));
     create_topics(&source, "orders");
+    crate::mirror::commands::produce(&source, "orders", "a").unwrap();
     change(&source, "add", "topic", "app@orders");
     let mut mirror = MirrorFile::new(&source, &node, "");
     mirror.start("run");
     wait_for_acls(&node, "app@orders");
+    // Only a topic whose copy has begun does not wait for its ACLs again.
+    wait_until("the copy has begun", || has_records(&node, "orders"));
     mirror.kill();
     change(&source, "remove", "topic", "app@orders");
     change(&node, "add", "topic", "guest@o+");
@@ -147,7 +150,7 @@ fn revoked_acl_is_named_and_a_source_that_suddenly_has_none_holds_up_new_topics(
     create_topics(&source, "later");
     crate::mirror::commands::produce(&source, "later", "a").unwrap();
     mirror.start("run");
-    mirror.wait_for("later, orders wait for their ACLs. The source shows no ACL at all");
+    mirror.wait_for("of later wait for their ACLs. The source shows no ACL at all");
     Operator::at(&node).sees("mirror_incomplete", "shows no ACL at all");
     assert!(!has_records(&node, "later"));
 }
