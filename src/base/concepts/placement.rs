@@ -3,7 +3,7 @@
 //! Pure. Racks take turns, and so do the brokers of each rack. A fenced broker never leads a new partition,
 //! and gets a replica only if its rack has no other broker left.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::ControllerRandom;
@@ -14,6 +14,17 @@ pub struct UsableBroker {
     pub id: i32,
     pub rack: Option<Arc<str>>,
     pub fenced: bool,
+}
+
+/// True if several replicas share a rack while one of the `open_racks` has none. It is false if a replica's
+/// rack is unknown.
+pub fn could_be_in_more_racks<R: Ord>(
+    racks_of_replicas: impl ExactSizeIterator<Item = Option<R>>,
+    open_racks: &BTreeSet<R>,
+) -> bool {
+    let replicas = racks_of_replicas.len();
+    let racks = racks_of_replicas.collect::<Option<BTreeSet<_>>>();
+    racks.is_some_and(|racks| racks.len() < replicas && !open_racks.is_subset(&racks))
 }
 
 /// Returns the replicas of each partition, or Kafka's message for INVALID_REPLICATION_FACTOR.

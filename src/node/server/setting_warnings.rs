@@ -57,13 +57,7 @@ impl MetadataPublisher for SettingWarnings {
                 .iter()
                 .any(|it| it.resource_type == ConfigResourceType::Broker);
         let has_other_brokers = delta.previous().cluster.brokers.len() != image.cluster.brokers.len();
-        let has_other_acls = delta.previous().acls.by_id.is_empty() != image.acls.by_id.is_empty();
-        if must_compare
-            || has_other_brokers
-            || has_other_acls
-            || !changed.is_empty()
-            || delta.previous().acls != image.acls
-        {
+        if must_compare || has_other_brokers || !changed.is_empty() || delta.previous().acls != image.acls {
             self.changes
                 .send_modify(|count| *count += u64::from(must_compare));
         }

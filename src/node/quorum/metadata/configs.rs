@@ -19,6 +19,8 @@ pub enum Avoidance {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ConfigsImage {
     by_resource: SharedMap<ConfigResource, Arc<BTreeMap<String, String>>>,
+    /// It is kept parsed, because consumers' fetches look at it.
+    in_maintenance: BTreeSet<i32>,
 }
 
 impl ConfigsImage {
@@ -34,15 +36,8 @@ impl ConfigsImage {
             .unwrap_or_default()
     }
 
-    /// True only if no config has changed between the two. Unlike `==`, it costs nothing.
-    pub fn is_clone_of(&self, other: &Self) -> bool {
-        self.by_resource.is_clone_of(&other.by_resource)
-    }
-
-    pub fn in_maintenance(&self) -> BTreeSet<i32> {
-        let configs = self.get(&ConfigResource::broker_default());
-        let list = configs.and_then(|configs| configs.get(MAINTENANCE_BROKERS));
-        brokers_in(list.map_or("", String::as_str))
+    pub fn in_maintenance(&self) -> &BTreeSet<i32> {
+        &self.in_maintenance
     }
 
     pub fn slow_broker(&self) -> Option<i32> {
@@ -55,10 +50,10 @@ impl ConfigsImage {
     /// The brokers that lead only where no other can.
     pub fn avoided_leaders(&self) -> BTreeMap<i32, Avoidance> {
         let slow = self.slow_broker().map(|id| (id, Avoidance::SlowDisk));
-        let in_maintenance = self.in_maintenance().into_iter();
+        let in_maintenance = self.in_maintenance.iter();
         BTreeMap::from_iter(
             slow.into_iter()
-                .chain(in_maintenance.map(|id| (id, Avoidance::Maintenance))),
+                .chain(in_maintenance.map(|id| (*id, Avoidance::Maintenance))),
         )
     }
 
@@ -82,6 +77,9 @@ impl ConfigsImage {
             ConfigResourceType::from_id(record.resource_type),
             record.resource_name.as_str(),
         );
+        if *record.name == *MAINTENANCE_BROKERS && resource == ConfigResource::broker_default() {
+            self.in_maintenance = brokers_in(record.value.as_deref().unwrap_or(""));
+        }
         let mut settings = self.by_resource.get(&resource).cloned().unwrap_or_default();
         match &record.value {
             Some(value) => {

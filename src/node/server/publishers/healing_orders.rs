@@ -46,7 +46,7 @@ impl MetadataPublisher for HealingPublisher {
             is_elected: elected(image) == Some(config.node_id),
             journal: stored.get(JOURNAL).cloned(),
             running: running.map(|it| it.id).collect(),
-            in_maintenance: image.configs.in_maintenance(),
+            in_maintenance: image.configs.in_maintenance().clone(),
         };
         if *self.link.orders.borrow() != orders {
             self.link.orders.send_replace(orders);

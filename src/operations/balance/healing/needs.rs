@@ -8,6 +8,7 @@ use super::{Survey, Task};
 use crate::MIN_DIFFERENCE_BYTES;
 use crate::layout::{Drain, Layout, PartitionLayout};
 use crate::planner::Wishes;
+use kavka_concepts::placement::could_be_in_more_racks;
 use kavka_concepts::self_healing::{HealingPurpose, HealingStage, HealingTask, NO_BROKER, Unmovable};
 
 #[derive(Debug, Clone, PartialEq)]
@@ -99,7 +100,7 @@ pub(super) fn find(survey: &Survey, watch: &Watch, to_fill: &BTreeSet<i32>) -> V
         let time_left = time_until_steady(survey, watch).map(|time| time.max(watch.rest_left(id, times)));
         add(HealingPurpose::Fill, id, time_left);
     }
-    if could_be_in_more_racks(layout) {
+    if lacks_spread_over_racks(layout) {
         add(
             HealingPurpose::SpreadOverRacks,
             NO_BROKER,
@@ -110,7 +111,7 @@ pub(super) fn find(survey: &Survey, watch: &Watch, to_fill: &BTreeSet<i32>) -> V
 }
 
 /// While a broker with replicas has no rack, as amid the roll that gives them racks, the spread is unknown.
-fn could_be_in_more_racks(layout: &Layout) -> bool {
+fn lacks_spread_over_racks(layout: &Layout) -> bool {
     let open = layout.brokers.iter().filter(|it| it.is_open());
     let open_racks = BTreeSet::from_iter(open.filter_map(|it| it.rack.as_ref()));
     let could_spread = |partition: &PartitionLayout| {
@@ -118,8 +119,7 @@ fn could_be_in_more_racks(layout: &Layout) -> bool {
             .replicas
             .iter()
             .map(|it| layout.broker(it.broker)?.rack.as_ref());
-        let racks = racks.collect::<Option<BTreeSet<_>>>();
-        racks.is_some_and(|racks| racks.len() < partition.replicas.len() && !open_racks.is_subset(&racks))
+        could_be_in_more_racks(racks, &open_racks)
     };
     let is_known = layout
         .brokers

@@ -11,6 +11,7 @@ use crate::overview::{Broker, BrokerState, Overview, Part, stored_bytes};
 use kavka_cluster_client::Partition;
 use kavka_cluster_client::admin::log_dirs::LogDir;
 use kavka_concepts::TopicPartition;
+use kavka_concepts::placement::could_be_in_more_racks;
 use kavka_concepts::self_healing::{HealingPurpose, NO_BROKER};
 use kavka_shell::units::bytes;
 
@@ -80,8 +81,7 @@ fn too_few_racks(case: &Case<'_>) -> Option<Finding> {
         let partitions = partitions.map(move |it| (TopicPartition::new(topic, it.index), &it.replicas));
         partitions.filter(|(partition, replicas)| {
             let racks = replicas.iter().map(|id| overview.brokers.get(id)?.rack());
-            let racks = racks.collect::<Option<BTreeSet<_>>>();
-            racks.is_some_and(|racks| racks.len() < replicas.len() && !open_racks.is_subset(&racks))
+            could_be_in_more_racks(racks, &open_racks)
                 && !overview
                     .moves
                     .as_ref()

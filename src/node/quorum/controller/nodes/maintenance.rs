@@ -140,7 +140,7 @@ impl ControllerState {
     pub(super) fn maintenance_bookkeeping(&self, leaving: Option<i32>) -> Vec<VersionedRecord> {
         let (image, resource) = (self.image(), ConfigResource::broker_default());
         let stays = |id: &i32| Some(*id) != leaving && image.cluster.broker(*id).is_some();
-        let mut in_maintenance = image.configs.in_maintenance();
+        let mut in_maintenance = image.configs.in_maintenance().clone();
         in_maintenance.retain(stays);
         let (mut records, list) = (Vec::new(), stored_form(&in_maintenance));
         if image

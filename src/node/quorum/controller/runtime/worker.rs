@@ -463,7 +463,7 @@ impl ControllerWorker {
             return;
         };
         let (outcome, respond) = outcome.split();
-        let may_end_defaults = default_minimum::may_be_ended_by(&outcome.records);
+        let may_end_defaults = default_minimum::may_be_ended_by(self.state.image(), &outcome.records);
         match self.write(outcome) {
             Ok(()) if self.state.has_uncommitted_records() => {
                 self.deferred.push_back((self.state.latest_offset(), respond))

@@ -86,13 +86,14 @@ pub(super) fn note_of_new_topic(partitions: &[PartitionRegistration], has_own: b
 }
 
 /// True if these records may end the default of a topic, which must then not wait for the regular round.
-pub(crate) fn may_be_ended_by(records: &[VersionedRecord]) -> bool {
+pub(crate) fn may_be_ended_by(image: &MetadataImage, records: &[VersionedRecord]) -> bool {
     records.iter().any(|(record, _)| match record {
         MetadataRecord::Config(it) => {
             it.resource_type == ConfigResourceType::Broker.id() && *it.name == *MIN_INSYNC_REPLICAS
         }
         MetadataRecord::PartitionChange(it) => {
             it.replicas.as_ref().is_some_and(|ids| ids.len() < SAFE_REPLICAS)
+                && topic_notes::of(image, it.topic_id) == Some(TopicNote::MinimumIsAutomatic)
         }
         _ => false,
     })

@@ -211,7 +211,7 @@ fn later_choice_for_the_cluster_replaces_the_default() {
     for value in ["1", "2", "3"] {
         let fixture = &mut with_topic(&[1, 2, 3], None);
         let records = change(fixture, ConfigResource::broker_default(), Some(value));
-        assert!(may_be_ended_by(&records));
+        assert!(may_be_ended_by(fixture.state.image(), &records));
         assert_eq!(fixture.set_isr(&[1]), 0);
         let expected = format!("{value} DynamicDefaultBrokerConfig, 1 DefaultConfig");
         assert_eq!(shown_after_round(fixture), expected);

@@ -22,7 +22,7 @@
 //! its check of the session's epoch until it has made its changes. So a request changes nothing once a later
 //! request of its session has arrived.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ use crate::waiting::delayed_fetch::{FetchWork, FetchedPartition};
 use crate::waiting::purgatory::{ChangedPartitions, ForwardingGuard, Waiter, WatchGuard};
 use crate::{FetchParams, ReplicaError, ReplicaManager};
 use kavka_collections::shared_map::SharedMap;
-use kavka_metadata::{BrokerRegistration, ConfigsImage, MetadataImage};
+use kavka_metadata::{BrokerRegistration, MetadataImage};
 use kavka_security::Principal;
 use kavka_security::acl::AccessControlEntry;
 
@@ -70,8 +70,8 @@ struct SessionAccess {
     acls: SharedMap<Uuid, Arc<AccessControlEntry>>,
     /// They tell whether a follower has restarted, and which replica is in a consumer's rack.
     brokers: Arc<BTreeMap<i32, Arc<BrokerRegistration>>>,
-    /// They tell which brokers are in maintenance, and so serve no consumer as followers.
-    configs: ConfigsImage,
+    /// These brokers serve no consumer as followers.
+    in_maintenance: BTreeSet<i32>,
 }
 
 impl SessionReader {
@@ -83,7 +83,7 @@ impl SessionReader {
                 address: sender.address,
                 acls: sender.image.acls.by_id.clone(),
                 brokers: sender.image.cluster.brokers.clone(),
-                configs: sender.image.configs.clone(),
+                in_maintenance: sender.image.configs.in_maintenance().clone(),
             }),
         }
     }
@@ -100,7 +100,7 @@ impl SessionReader {
         let is_same_client = (&access.principal, access.address) == (sender.principal, sender.address);
         let has_same_metadata = Arc::ptr_eq(&access.brokers, &sender.image.cluster.brokers)
             && access.acls.is_clone_of(&sender.image.acls.by_id)
-            && (other.is_from_follower() || access.configs.is_clone_of(&sender.image.configs));
+            && access.in_maintenance == *sender.image.configs.in_maintenance();
         is_same_replica && reads_alike && is_same_client && has_same_metadata
     }
 }

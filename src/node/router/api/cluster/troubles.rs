@@ -199,7 +199,7 @@ fn report(context: &RequestContext, list: TroubleList) -> NodeReport {
     };
     report.cluster_id = context.broker.cluster_id.clone();
     report.listener = context.listener_name().to_owned();
-    report.in_maintenance = Vec::from_iter(context.broker.metadata.image().configs.in_maintenance());
+    report.in_maintenance = Vec::from_iter(context.broker.metadata.image().configs.in_maintenance().clone());
     report.slow_broker = context.broker.metadata.image().configs.slow_broker();
     report.knows_newer_leaders = context.broker.metadata.has_hearsay();
     if context.broker.raft.lacks_room() {
