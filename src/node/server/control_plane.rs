@@ -76,33 +76,39 @@ impl ControlPlane {
         Ok(plane)
     }
 
-    /// A controller asks for its registration and its vote only once it knows that it is not retired. With
-    /// auto-join, it would otherwise remove a later node with its id from the voters.
+    /// A controller asks for its registration and its vote only while it knows that it is not retired. It
+    /// would otherwise displace a later node with its id, in the registrations and in the voters.
     fn join_unless_retired(&self, node: &NodeEnvironment, identities: &LogDirIdentities) {
         let Some(controller) = self.controller.clone() else {
             return;
         };
-        let (raft, loader, fatal) = (self.raft.clone(), self.loader.clone(), node.fatal.clone());
+        let (raft, metadata, fatal) = (self.raft.clone(), self.loader.cache().clone(), node.fatal.clone());
         let (channel, directories) = (self.channel.with_own_connection(), directories_of(identities));
+        let mut published = self.loader.published_offset();
         let joins = node.config.controller_quorum_auto_join_enable;
         node.control.spawn(async move {
-            if !first_image(loader.published_offset()).await {
+            let refusal = || refusal_of_retired(&raft, &metadata, &directories);
+            if !first_image(published.clone()).await {
                 return;
             }
-            if let Some(refusal) = refusal_of_retired(&raft, &loader, &directories) {
+            if let Some(refusal) = refusal() {
                 return fatal.end(&refusal);
             }
-            if joins {
-                raft.enable_auto_join();
+            while published.wait_for(|_| refusal().is_none()).await.is_ok() {
+                raft.set_auto_join(joins);
+                let is_retired = async { published.wait_for(|_| refusal().is_some()).await.is_ok() };
+                tokio::select! {
+                    biased;
+                    true = is_retired => raft.set_auto_join(false),
+                    () = controller.clone().keep_registered(&channel) => return,
+                }
             }
-            drop((raft, loader));
-            controller.keep_registered(channel).await;
         });
     }
 
     /// The controller would refuse the broker too, but its response has no room for the reason.
     pub(super) fn check_not_retired(&self, identities: &LogDirIdentities) -> Result<(), ServerError> {
-        let refusal = refusal_of_retired(&self.raft, &self.loader, &directories_of(identities));
+        let refusal = refusal_of_retired(&self.raft, self.loader.cache(), &directories_of(identities));
         refusal.map_or(Ok(()), |refusal| Err(ServerError::Fatal(refusal)))
     }
 
@@ -181,10 +187,9 @@ fn directories_of(identities: &LogDirIdentities) -> Vec<Uuid> {
 }
 
 /// The quorum counts on a voter whose retirement was interrupted before its removal.
-fn refusal_of_retired(raft: &RaftClient, loader: &MetadataLoader, directories: &[Uuid]) -> Option<String> {
+fn refusal_of_retired(raft: &RaftClient, metadata: &MetadataCache, directories: &[Uuid]) -> Option<String> {
     let id = raft.node_id();
-    (retired::keeps_out(&loader.cache().load(), id, directories) && !raft.is_voter())
-        .then(|| retired::refusal(id))
+    (retired::keeps_out(&metadata.load(), id, directories) && !raft.is_voter()).then(|| retired::refusal(id))
 }
 
 /// Starts the controller, with the task that watches the brokers.

@@ -24,7 +24,7 @@ pub struct Cluster {
     nodes: BTreeMap<i32, Node>,
 }
 
-fn format(node: &Node, flags: &[&str]) {
+pub fn format(node: &Node, flags: &[&str]) {
     let mut format = kavka_command(&["format", "-t", CLUSTER_ID, "-c"].map(Path::new));
     let output = format.arg(node.properties_path()).args(flags).output().unwrap();
     assert!(output.status.success(), "{output:?}");

@@ -8,8 +8,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::mirror::status::Running;
-use crate::support::cluster::Cluster;
-use crate::support::node::{kavka_command, wait_until, wait_up_to};
+use crate::support::cluster::{Cluster, format};
+use crate::support::node::{Node, kavka_command, wait_until, wait_up_to};
 use crate::support::tool::{self, Printed};
 
 const AUTO_JOIN: (&str, &str) = ("controller.quorum.auto.join.enable", "true");
@@ -195,6 +195,41 @@ fn controller_leaves_before_its_stop_and_gets_no_vote_again() {
     cluster.exchange_disk(11);
     cluster.node(11).start_again();
     wait_until("the new disk gets a vote", || voters(address) == [10, 11]);
+}
+
+#[test]
+fn retired_controller_that_keeps_running_leaves_its_successor_alone() {
+    let mut cluster = Cluster::formatted(&[(1, "broker"), (10, "controller"), (11, "controller")], &[]);
+    cluster.node(11).configure(&[AUTO_JOIN]);
+    let mut cluster = cluster.started();
+    let address = cluster.node(1).address();
+    make_quorum_dynamic(address);
+    Retire::start(address, "--node 11 --execute").wait_for_its_word(11);
+
+    let mut successor = Node::new(Vec::new(), &[AUTO_JOIN]);
+    let listeners = format!("CONTROLLER://{}", successor.controller_address());
+    let leader = cluster.node(10).controller_address().to_string();
+    successor.configure(&[
+        ("node.id", "11"),
+        ("process.roles", "controller"),
+        ("listeners", &listeners),
+        ("advertised.listeners", &listeners),
+        ("controller.quorum.bootstrap.servers", &leader),
+    ]);
+    format(&successor, &["--no-initial-controllers"]);
+    successor.start_again();
+    wait_until("the successor gets a vote", || voters(address) == [10, 11]);
+    let high_watermark = || {
+        let status = tool::run(address, "metadata-quorum describe --status").stdout;
+        let mut words = status.split_whitespace().skip_while(|it| *it != "HighWatermark:");
+        words.nth(1).unwrap().parse::<i64>().unwrap()
+    };
+    // An idle controller writes a record as often as a node with auto-join asks.
+    let first = high_watermark();
+    wait_until("the metadata log has grown", || high_watermark() > first + 10);
+    let log = cluster.node(10).output();
+    let count = |deed| log.matches(&format!("audit: {deed} node=\"11\"")).count();
+    assert_eq!(count("remove voter"), 1, "{log}");
 }
 
 #[test]

@@ -17,7 +17,7 @@ const BACKOFF_MAX_MS: i64 = 5000;
 
 impl ControllerService {
     /// Sends the registration whenever the metadata log lacks it, until the controller shuts down.
-    pub async fn keep_registered(mut self, channel: ControllerChannel) {
+    pub async fn keep_registered(mut self, channel: &ControllerChannel) {
         let Some(request) = self.own_registration.clone() else {
             return;
         };

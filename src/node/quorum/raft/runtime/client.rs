@@ -43,7 +43,7 @@ pub(crate) struct RaftShared {
     /// Whether this node has ever seen a quorum, which decides whether a new one may be founded. The driver
     /// sets it from the files at the start, and when another node's fetch shows that there was a quorum.
     pub(super) past: Mutex<QuorumPast>,
-    /// True once auto-join has been switched on after the start.
+    /// The current value of `RaftConfig::auto_join`.
     pub(super) joins: AtomicBool,
     pub(crate) log: Arc<MetadataLog>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -360,9 +360,9 @@ impl RaftClient {
         Ok(true)
     }
 
-    /// Has the effect of `RaftConfig::auto_join` from now on.
-    pub fn enable_auto_join(&self) {
-        self.shared.joins.store(true, Ordering::Relaxed);
+    /// Replaces `RaftConfig::auto_join`.
+    pub fn set_auto_join(&self, joins: bool) {
+        self.shared.joins.store(joins, Ordering::Relaxed);
         self.try_send(RaftCommand::Wake);
     }
 

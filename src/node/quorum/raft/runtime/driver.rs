@@ -122,7 +122,7 @@ impl RaftDriver {
                 true => QuorumPast::Blank(node.local),
                 false => QuorumPast::Member,
             }),
-            joins: AtomicBool::new(false),
+            joins: AtomicBool::new(node.config.auto_join),
             log,
             clock,
             commands: sender,
@@ -195,7 +195,7 @@ impl RaftDriver {
         if let Some(stored) = self.stored.take() {
             self.step(Input::Start(stored))?;
         }
-        self.node.config.auto_join |= self.shared.joins.load(Ordering::Relaxed);
+        self.node.config.auto_join = self.shared.joins.load(Ordering::Relaxed);
         self.retry_blocked_outputs()?;
         let handled = self.handle_queued_commands()?;
         self.step(Input::Tick)?;
