@@ -72,8 +72,11 @@ impl GroupShard {
         if let Some(group) = self.groups.get_mut(&group_id).and_then(K::of_mut)
             && let Some(change) = group.change_of(&record.key, value)
         {
+            let was_empty = group.member_count() == 0;
             // `apply` returns the change that undoes it, which is kept until the record is committed.
             let inverse = group.apply(change);
+            // A first member whose pattern matches nothing yet brings no new group epoch.
+            let has_begun = was_empty && group.member_count() > 0;
             // A new group epoch is a rebalance. Its record follows those of the members that have caused it,
             // so the count of members is up to date.
             if is_group_key {
@@ -91,7 +94,7 @@ impl GroupShard {
                 }));
                 self.undo.push(offset, (group_id.clone(), undo));
             }
-            if is_group_key {
+            if is_group_key || has_begun {
                 self.on_membership_changed(&group_id);
             }
         }

@@ -284,6 +284,21 @@ fn pattern_at_the_coordinator_covers_the_topics_that_come_during_a_pause() {
 }
 
 #[test]
+fn pattern_that_matches_nothing_yet_covers_the_first_topic() {
+    let mut scene = Scene::new(Protocol::Consumer);
+    scene.delete_topic("t", 1);
+    scene.subscribe_by_pattern();
+    scene.create("t2", 2);
+    for _ in 0..3 {
+        scene.fixture.sleep(11_000);
+        let (id, epoch) = scene.member.clone().unwrap();
+        scene.member = Some((id, scene.fixture.beat(&request("a", epoch)).member_epoch));
+        scene.review();
+    }
+    scene.expect("t2", &[0, 0]);
+}
+
+#[test]
 fn recreated_topic_is_new_to_a_group_that_waits_for_it_no_longer_than_the_retention() {
     with_each_protocol(|mut scene| {
         scene.subscribe(&["t"]);
