@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::backup::commands::{Folder, node_with_orders};
 use crate::log_store::full_disk::delete_records;
 use crate::mirror::acls::create_topics;
-use crate::mirror::commands::{commit, produce, run, values, wait_for};
+use crate::mirror::commands::{commit, next_value, produce, run, values, wait_for};
 use crate::support::client::Client;
 use crate::support::front::{node_behind_proxy, rewrite};
 use crate::support::node::{Node, kavka_command, wait_until};
@@ -719,6 +719,19 @@ fn later_run_gives_positions_to_new_groups_and_takes_its_own_configs() {
         &["keeps retention.ms=-1", "--replication-factor is not used"],
     );
     assert!(run(&node, "topics --describe --topic orders").contains("segment.ms=777777"));
+    backup.expect(&node, "restore", 0, &["an earlier run has left out: shop"]);
+    assert_eq!(position(&node, "shop", "orders"), 1);
+}
+
+#[test]
+fn later_run_does_not_take_the_start_of_a_paused_group_for_its_own_offset() {
+    let (node, backup) = node_with_orders(&[]);
+    produce(&node, "orders", "a b").unwrap();
+    next_value(&node, "shop");
+    backup.expect(&node, ONCE, 0, &[]);
+    run(&node, "topics --delete --topic orders");
+    backup.expect(&node, "restore --no-groups", 0, &[]);
+    assert_eq!(position(&node, "shop", "orders"), 0);
     backup.expect(&node, "restore", 0, &["an earlier run has left out: shop"]);
     assert_eq!(position(&node, "shop", "orders"), 1);
 }

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use crate::log_store::full_disk::delete_records;
 use crate::support::client::Client;
 use crate::support::mirror::MirrorFile;
 use crate::support::node::{Node, wait_until};
@@ -263,4 +264,28 @@ fn record_that_was_written_while_the_mark_was_off_is_not_taken_for_a_copy() {
     produce(&old, "other", "e").unwrap();
     wait_for(&new, "get-offsets --topic o.*", "orders:0:5\nother:0:5");
     mirror.expect("promote --topics orders", 1, &["orders is stopped"]);
+}
+
+#[test]
+fn forced_promotion_names_a_group_that_needs_what_streams_has_purged() {
+    let ([mut old, new], name) = ([(); 2].map(|()| Node::start(&[])), "app-counts-repartition");
+    topic::create(&mut Client::connect(old.address()), name, 1, &[]);
+    produce(&old, name, "a b").unwrap();
+    let reset = format!("--group app --topic {name} --reset-offsets --to-offset 1 --execute");
+    run(&old, &format!("consumer-groups {reset}"));
+    let mut mirror = MirrorFile::new(&old, &new, "");
+    mirror.start("run");
+    wait_for(&new, "consumer-groups --describe --group app", name);
+    mirror.kill();
+    produce(&old, name, "c d e").unwrap();
+    delete_records(&mut Client::connect(old.address()), name, 4);
+    mirror.start("run");
+    wait_for(&new, &format!("get-offsets --topic {name}"), ":0:5");
+    mirror.kill();
+    old.kill();
+    mirror.expect(
+        "promote --force --topics .*",
+        0,
+        &["The group app needs records of app-counts-repartition-0"],
+    );
 }

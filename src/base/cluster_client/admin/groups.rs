@@ -34,6 +34,7 @@ use kavka_protocol::messages::{
     OffsetFetchResponse,
 };
 use kavka_protocol::private_tags::GROUPS_OF_TOPICS_TAG;
+use kavka_protocol::private_tags::START_TAG;
 
 const ANY_VERSION: i16 = i16::MAX;
 /// Later versions of OffsetFetch and OffsetCommit name topics by their ids.
@@ -56,6 +57,8 @@ pub struct CommittedOffset {
     pub offset: i64,
     pub leader_epoch: i32,
     pub metadata: String,
+    /// True if the group has committed nothing here, and kavka lets it begin at the log's start.
+    pub is_start: bool,
 }
 
 /// What a group has stored for each of its partitions, in the order of the response.
@@ -426,6 +429,7 @@ fn offsets_of(group: &OffsetFetchResponseGroup) -> ClusterResult<GroupOffsets<Co
                 offset: answer.committed_offset,
                 leader_epoch: answer.committed_leader_epoch,
                 metadata: answer.metadata.as_deref().unwrap_or_default().to_owned(),
+                is_start: answer.unknown_tagged_fields.contains_key(&START_TAG),
             });
             let has_commit = answer.committed_offset >= 0;
             if has_commit || offset.is_err() {

@@ -143,7 +143,7 @@ impl Restore<'_> {
         let groups = Vec::from_iter(BTreeSet::from_iter(groups));
         let topics = TopicIds::from_iter(open().map(|it| (it.name.clone(), String::new())));
         let read = async || {
-            let found = positions::read(&self.destination, &groups, &topics).await;
+            let found = positions::read_committed(&self.destination, &groups, &topics).await;
             let failed = found.failed.iter();
             let failures = failed.map(|(group, it)| (group.id.clone(), CopyError::Destination(it.clone())));
             let failures = failures.collect();

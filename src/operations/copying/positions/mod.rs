@@ -30,7 +30,8 @@ use kavka_cluster_client::ClusterError;
 use kavka_cluster_client::admin::groups::ListedGroup;
 use kavka_concepts::TopicPartition;
 pub use reading::{
-    Age, HIDDEN_GROUPS_SECONDS, PositionsRead, ages_at, hidden_groups, may_have_members, read, read_stable,
+    Age, HIDDEN_GROUPS_SECONDS, PositionsRead, ages_at, hidden_groups, may_have_members, read,
+    read_committed, read_stable,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

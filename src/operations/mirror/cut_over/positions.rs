@@ -11,6 +11,7 @@ use crate::Mirror;
 use crate::positions::{self, GroupsHere, Outputs, reversal_end, stored_at};
 use kavka_cluster_client::ByPartition;
 use kavka_cluster_client::mirror_state::{Change, Phase, Position, State};
+use kavka_config::topic_guards::is_purged_by_streams;
 use kavka_copying::completeness::{Judgement, Kind, Part};
 use kavka_copying::outcomes::{Level, Message, Outcome};
 use kavka_copying::positions::plan::{Facts, Found, GroupFacts, Plan, Progress, Risk, Step, Unreached};
@@ -109,6 +110,22 @@ impl Mirror {
         let mut stored = positions::stored(&self.state(), topics);
         stored.retain(|group, _| self.settings.has_group(&group.id));
         stored
+    }
+
+    /// What Kafka Streams has purged before it was copied is a loss only if its group needs it again.
+    pub(super) fn add_purged_records(&self, topics: &TopicIds, judgement: &mut Judgement) {
+        for (group, stored) in self.chosen_positions(topics) {
+            for (name, it) in stored.into_iter().filter(|it| is_purged_by_streams(&it.0.topic)) {
+                let skipped_to = self.state().partition(&name).map_or(0, |it| it.skipped_to);
+                if it.safe.unwrap_or(LOG_START).0 < skipped_to {
+                    let text = format!(
+                        "The group {} needs records of {name} that the source deleted before they were copied.",
+                        group.id
+                    );
+                    judgement.add(Kind::Missing, Part::Records, text);
+                }
+            }
+        }
     }
 
     /// Begins the survey with the positions that need attention.

@@ -165,10 +165,12 @@ impl Mirror {
         chosen: &mut BTreeMap<String, TopicEntry>,
         promotion: &Promotion,
     ) -> CopyResult<Failures> {
-        let ids = chosen
-            .iter()
-            .filter_map(|(name, it)| Some((name.clone(), it.id.clone()?)));
-        let (.., mut absent) = self.copies_of(&ids.collect()).await?;
+        let ids = TopicIds::from_iter(
+            chosen
+                .iter()
+                .filter_map(|(name, it)| Some((name.clone(), it.id.clone()?))),
+        );
+        let (.., mut absent) = self.copies_of(&ids).await?;
         chosen.retain(|name, _| !absent.contains_key(name));
         let mut judgement = Judgement::default();
         absent
@@ -206,6 +208,7 @@ impl Mirror {
             for loss in chosen.values().filter_map(|it| it.loss.as_ref()) {
                 judgement.add(Kind::Missing, Part::Records, loss.text.as_str());
             }
+            self.add_purged_records(&ids, &mut judgement);
             // Without the source, the copier's last report is all that is known.
             if let Some(report) = self.state().reports.get(&self.settings.name) {
                 report

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use kavka_concepts::TopicPartition;
+use kavka_config::topic_guards::is_purged_by_streams;
 use kavka_copying::positions::{Positions, offset_in};
 
 const HOLD_SECONDS: u64 = 10;
@@ -38,7 +39,7 @@ impl HeldStarts {
                 .filter(|(it, _)| it.topic_id == latest.topic_id && it.offset <= latest.offset);
             let (held, since) = known.unwrap_or_else(|| fresh.clone());
             let waited = now_seconds.saturating_sub(since);
-            let is_overdue = match name.topic.ends_with("-repartition") {
+            let is_overdue = match is_purged_by_streams(&name.topic) {
                 // A copy whose source is lost does not grow, so it keeps what it has until its promotion.
                 true => waited >= REPARTITION_HOLD_SECONDS && latest.copied_end > held.copied_end,
                 false => waited >= HOLD_SECONDS,

@@ -9,7 +9,7 @@ use kavka_cluster_client::mirror_state::{Phase, Position, State};
 use kavka_concepts::TopicPartition;
 use kavka_copying::completeness::Kind;
 use kavka_copying::positions::{
-    Group, Positions, PositionsRead, TopicIds, may_have_members, offset_in, read,
+    Group, Positions, PositionsRead, TopicIds, may_have_members, offset_in, read, read_committed,
 };
 use kavka_copying::sentences::some_of;
 use kavka_copying::{At, CopyResult};
@@ -56,7 +56,7 @@ impl GroupsHere {
         let (mut listed, _) = cluster.list_reachable_groups().await.unwrap_or_default();
         listed.retain(may_have_members);
         Self {
-            read: read(cluster, groups, topics).await,
+            read: read_committed(cluster, groups, topics).await,
             running: listed.into_iter().map(|it| it.group_id).collect(),
         }
     }
