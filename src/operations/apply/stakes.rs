@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::plan::{Change, Plan};
-use crate::survey::{Found, has_configs_of_streams};
+use crate::survey::Found;
 use kavka_cluster_client::activity::{Direction, GroupTie, Usage, one_line};
 use kavka_cluster_client::admin::offsets::IsolationLevel::ReadUncommitted;
 use kavka_cluster_client::{Cluster, ClusterResult};
@@ -63,9 +63,8 @@ pub(crate) async fn stakes(cluster: &Cluster, found: &Found, plan: &Plan) -> Clu
             stakes.uses.insert(partition.topic.to_string(), cause.to_owned());
         }
         // A running application purges its repartition topics, so these may have no record at all.
-        let is_of_streams = |name: &&&str| found.state.topics.get(**name).is_some_and(has_configs_of_streams);
-        for name in deleted.iter().filter(is_of_streams) {
-            let cause = "it has the configs of a topic of Kafka Streams, and its clients cannot be seen";
+        for name in deleted.iter().filter(|name| found.looks_like_streams(name)) {
+            let cause = "it looks like a topic of Kafka Streams, and its clients cannot be seen";
             stakes.uses.insert((*name).to_owned(), cause.to_owned());
         }
     }

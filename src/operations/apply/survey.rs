@@ -22,6 +22,7 @@ use kavka_concepts::client_quotas::{CLIENT_ID, IP, USER};
 use kavka_concepts::node_report::PROBE_ENDING;
 use kavka_concepts::{ConfigResource, OwnTopic, TopicPartition};
 use kavka_config::describe::ConfigSource;
+use kavka_config::topic_guards::is_purged_by_streams;
 use kavka_copying::acls::guards::may_allow_everyone;
 use kavka_copying::configs::{POLICY, TOPICS_AT_ONCE, Values, is_marked};
 use kavka_copying::sentences::some_of;
@@ -118,13 +119,6 @@ async fn prefer_newest_broker(cluster: &Cluster) -> Result<(), ClusterError> {
     Ok(())
 }
 
-/// Kafka Streams sets both on each topic that it creates, whatever the defaults are.
-pub(crate) fn has_configs_of_streams(topic: &Topic) -> bool {
-    [POLICY, "message.timestamp.type"]
-        .iter()
-        .all(|key| topic.configs.contains_key(*key))
-}
-
 fn unreadable(what: &str, error: &ClusterError) -> ToolError {
     let advice = match error.code() {
         ErrorCode::ClusterAuthorizationFailed | ErrorCode::UnsupportedVersion => {
@@ -142,10 +136,23 @@ impl Found {
         is_internal(topic) || OwnTopic::of(topic, &self.registry_topics).is_some()
     }
 
+    /// Kafka Streams sets both configs on each topic that it creates, whatever the defaults are.
+    pub fn looks_like_streams(&self, name: &str) -> bool {
+        let has = |key| {
+            self.state
+                .topics
+                .get(name)
+                .is_some_and(|it| it.configs.contains_key(key))
+        };
+        (name.ends_with("-changelog") || is_purged_by_streams(name))
+            && has(POLICY)
+            && has("message.timestamp.type")
+    }
+
     /// Kafka Streams has its application's id as its group, and puts that id and a dash before the names of
     /// the topics that it creates.
     pub fn is_of_streams(&self, topic: &str) -> bool {
-        self.state.topics.get(topic).is_some_and(has_configs_of_streams)
+        self.looks_like_streams(topic)
             && topic
                 .match_indices('-')
                 .any(|(end, _)| self.groups.contains(&topic[..end]))
@@ -281,7 +288,7 @@ impl Found {
 
     async fn read_groups(&mut self, cluster: &Cluster, wanted: &Description) -> ToolResult {
         let mut read = self.state.topics.iter();
-        if read.any(|(name, topic)| !wanted.topics.contains_key(name) && has_configs_of_streams(topic)) {
+        if read.any(|(name, _)| !wanted.topics.contains_key(name) && self.looks_like_streams(name)) {
             let groups = cluster
                 .list_groups()
                 .await

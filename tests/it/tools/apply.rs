@@ -102,6 +102,14 @@ fn plan_is_carried_out_and_drift_is_found() {
     apply("--check", 2, "- topic shop-app-counts-changelog");
     let commit = "--reset-offsets --group shop-app --topic shop-orders --to-earliest --execute";
     expect(address, &format!("consumer-groups {commit}"), 0, "");
+    expect(
+        address,
+        &format!("topics --create --topic shop-app-prices {of_streams}"),
+        0,
+        "",
+    );
+    apply("--check", 2, "- topic shop-app-prices");
+    expect(address, "topics --delete --topic shop-app-prices", 0, "");
     expect(address, "topics --create --topic 007", 0, "");
     apply("--check", 0, "No drift");
     let exported = export(address);
@@ -324,6 +332,32 @@ fn topic_with_state_or_clients_is_pruned_or_grown_only_if_it_is_confirmed() {
     let plan = format!("apply {} --prune", saved(&node, "topics.yaml", none));
     let printed = run(&plan, 1, "read is not deleted, because the group g reads it");
     assert!(printed.contains("- topic saved"), "{printed}");
+}
+
+#[test]
+fn topic_in_use_keeps_only_the_users_who_may_use_it() {
+    let node = Node::start(&AUTHORIZER);
+    let apply = |text: &str, code, words: &str| {
+        let file = saved(&node, "shop.yaml", format!("owns: shop-*\n{text}"));
+        expect(
+            node.address(),
+            &format!("apply {file} --execute --prune --delete-records"),
+            code,
+            words,
+        )
+    };
+    let before = "topics: {shop-old: {partitions: 1}}\n\
+        users: {shop-app: &user {password-file: password}, shop-leaked: *user}\n\
+        applications: {shop-app: {produce: shop-old}, shop-leaked: {produce: shop-cards}}";
+    apply(before, 0, "Made ");
+    let mut client = Client::connect(node.address());
+    topic::produce(&mut client, "shop-old", 0, topic::batch(None, &["x".to_owned()])).unwrap();
+    apply("topics:\nusers:\napplications:", 1, "shop-old is not deleted");
+    let left = export(node.address());
+    assert!(
+        left.contains("User:shop-app") && !left.contains("shop-leaked"),
+        "{left}"
+    );
 }
 
 #[test]

@@ -28,7 +28,8 @@ impl Cluster {
     async fn add_ties(&self, usage: &mut Usage) -> ClusterResult<()> {
         let (mut listed, failures) = self.reachable_groups_for(&usage.asked_topics).await?;
         for (id, error) in failures {
-            if usage.coverage.nodes.contains(&id) {
+            // The coverage already names a node that has not told of its clients, unless none was asked.
+            if usage.coverage.nodes.is_empty() || usage.coverage.nodes.contains(&id) {
                 usage.note_unread_groups(&error);
             }
         }

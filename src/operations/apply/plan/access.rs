@@ -8,7 +8,7 @@ use crate::description::{EVERYTHING, Section, acl_name, is_on, quota_name};
 use crate::files::writer::quoted;
 use kavka_config::topic_guards::covers;
 use kavka_copying::acls::resource_of;
-use kavka_copying::acls::rules::{allows, denies};
+use kavka_copying::acls::rules::{allows, denies, topics_named, touches};
 use kavka_copying::configs::Values;
 use kavka_copying::sentences::some_of;
 use kavka_security::acl::{AccessControlEntry, AclOperation, ResourceType, codes};
@@ -22,6 +22,30 @@ fn serves_nodes(acl: &AccessControlEntry) -> bool {
     allows(acl) && is_on(acl, ResourceType::Cluster) && operations.contains(&acl.operation)
 }
 
+/// The principals that may be the clients of topics which are spared because they are in use. If they lost
+/// their access, they would fail and go, and the next run would find the topics unused.
+struct PossibleClients<'a>(BTreeSet<&'a str>);
+
+impl<'a> PossibleClients<'a> {
+    fn of(topics: &[String], acls: &'a BTreeSet<AccessControlEntry>) -> Self {
+        let mut principals = BTreeSet::new();
+        for topic in topics.iter().map(|name| topics_named([name])) {
+            let mut grants = acls
+                .iter()
+                .filter(|acl| allows(acl) && touches(acl, &topic))
+                .peekable();
+            // Somebody uses it without an ACL that is known here.
+            principals.extend(grants.peek().is_none().then_some(EVERYBODY));
+            principals.extend(grants.map(|acl| &*acl.principal));
+        }
+        Self(principals)
+    }
+
+    fn contains(&self, principal: &str) -> bool {
+        self.0.contains(principal) || self.0.contains(EVERYBODY)
+    }
+}
+
 impl Planner<'_> {
     pub(super) fn access(&mut self) {
         let (found, is_careful) = (self.found, !self.wishes.accepts_risky_acls);
@@ -31,8 +55,9 @@ impl Planner<'_> {
             .iter()
             .filter(|acl| is_careful && serves_nodes(acl));
         let nodes = BTreeSet::from_iter(of_nodes.map(|acl| &*acl.principal));
-        self.acls(&nodes);
-        self.users(&nodes);
+        let clients = PossibleClients::of(&self.used_topics, &found.state.acls);
+        self.acls(&nodes, &clients);
+        self.users(&nodes, &clients);
         self.quotas();
         let takes_away = [Stage::PrunedUsers, Stage::PrunedAcls, Stage::PrunedQuotas]
             .iter()
@@ -72,7 +97,7 @@ impl Planner<'_> {
         true
     }
 
-    fn acls(&mut self, nodes: &BTreeSet<&str>) {
+    fn acls(&mut self, nodes: &BTreeSet<&str>, clients: &PossibleClients<'_>) {
         let (wanted, found) = (self.wanted, self.found);
         if found.lacks_authorizer && !wanted.acls.is_empty() {
             let obstacle = "The cluster has no authorizer, so it takes no ACLs. Set authorizer.class.name.";
@@ -111,7 +136,7 @@ impl Planner<'_> {
             self.refuse_lockout([&midway, &after]);
             self.refuse_opening(&extras, &after);
         }
-        for acl in extras {
+        for acl in extras.into_iter().filter(|acl| !clients.contains(&acl.principal)) {
             self.prune(Stage::PrunedAcls, Change::RemoveAcl(acl.clone()));
         }
     }
@@ -198,7 +223,7 @@ impl Planner<'_> {
         }
     }
 
-    fn users(&mut self, nodes: &BTreeSet<&str>) {
+    fn users(&mut self, nodes: &BTreeSet<&str>, clients: &PossibleClients<'_>) {
         let (wanted, found) = (self.wanted, self.found);
         for (name, user) in &wanted.users {
             let present = found
@@ -246,7 +271,7 @@ impl Planner<'_> {
                 ));
                 continue;
             }
-            for mechanism in extras {
+            for mechanism in extras.into_iter().filter(|_| !clients.contains(&principal)) {
                 self.prune(
                     Stage::PrunedUsers,
                     Change::RemovePassword(name.clone(), mechanism),

@@ -108,7 +108,7 @@ pub(crate) fn plan(wanted: &Description, found: &Found, wishes: &Wishes) -> Plan
         found,
         wishes,
         disputed: BTreeSet::new(),
-        spares_used_topic: false,
+        used_topics: Vec::new(),
         plan: Plan::default(),
     };
     if wishes.prunes {
@@ -126,7 +126,8 @@ struct Planner<'a> {
     wishes: &'a Wishes,
     /// The prefixes, each with its star, that the files own but that seem to be another team's.
     disputed: BTreeSet<String>,
-    spares_used_topic: bool,
+    /// The topics that are not pruned because they are in use.
+    used_topics: Vec<String>,
     plan: Plan,
 }
 
@@ -137,8 +138,6 @@ impl Planner<'_> {
 
     fn prune(&mut self, stage: Stage, change: Change) {
         match self.wishes.prunes {
-            // Its clients would fail and go, and the next run would find the topic unused.
-            true if self.spares_used_topic && matches!(stage, Stage::PrunedUsers | Stage::PrunedAcls) => {}
             true => self.add(stage, change),
             false => self.plan.unpruned.push(change),
         }

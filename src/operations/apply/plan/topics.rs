@@ -204,9 +204,13 @@ impl Planner<'_> {
         };
         let state = state.filter(|_| self.has_state(name));
         let in_use = found.stakes.uses.get(name);
-        let in_use = in_use.map(|cause| format!("{cause}. Meanwhile no user or ACL is pruned"));
+        let in_use = in_use.map(|cause| {
+            format!("{cause}. Meanwhile the users who may use it are not pruned, nor their ACLs")
+        });
         let has_consent = self.has_consent(name, "deleted", in_use.as_deref().or(state));
-        self.spares_used_topic |= in_use.is_some() && !has_consent;
+        if in_use.is_some() && !has_consent {
+            self.used_topics.push(name.to_owned());
+        }
         has_consent
     }
 
