@@ -149,8 +149,14 @@ fn retention(entries: &[ConfigEntry], of_broker: &BTreeMap<&str, &str>) -> Reten
 }
 
 fn settings(topic: &str, entries: &[ConfigEntry], of_broker: &BTreeMap<&str, &str>) -> Settings {
-    let noticeable = NOTICEABLE.map(|(of_topic, key)| Some((key, value(entries, of_topic)?.to_owned())));
-    let mut settings = Settings::from_iter(noticeable.into_iter().flatten());
+    let policy = value(entries, "cleanup.policy").unwrap_or_default();
+    let noticeable = NOTICEABLE.into_iter().filter(|(of_topic, key)| {
+        let is_of_deletion = of_topic.starts_with("retention.");
+        let is_of_compaction = key.starts_with("log.cleaner.");
+        (!is_of_deletion || policy.contains("delete")) && (!is_of_compaction || policy.contains("compact"))
+    });
+    let values = noticeable.filter_map(|(of_topic, key)| Some((key, value(entries, of_topic)?.to_owned())));
+    let mut settings = Settings::from_iter(values);
     let is_durable = !of_broker[DURABLE_ACKS].trim().eq_ignore_ascii_case("false");
     settings.insert(DURABLE_ACKS, is_durable.to_string());
     if is_tiered(entries) && !of_broker[STORAGE_URL].is_empty() {

@@ -89,6 +89,13 @@ pub(super) fn compare_listeners(layout: &mut Layout, listeners: &Listeners, here
     for name in BTreeSet::from_iter(listeners.values().flat_map(BTreeMap::keys)) {
         let address = |it: &Broker| Some(&listeners[&it.id].get(name)?.0);
         let is_local = |it: &Broker| address(it).is_some_and(|it| is_loopback(&it.host));
+        // An address that is the same everywhere, such as one for tools at `localhost`, tells of no broker.
+        let addresses = Vec::from_iter(telling().map(address));
+        if telling().filter(|it| it.replica_count() > 0).count() > 1
+            && addresses.iter().all(|it| *it == addresses[0])
+        {
+            continue;
+        }
         // Whoever answers at an address that was copied from another broker's file is that broker.
         let is_copied = |it: &Broker| {
             telling().any(|other| address(other) == address(it) && other.replica_count() > it.replica_count())
@@ -135,6 +142,14 @@ mod differences_test {
 
     fn differing(layout: &Layout) -> Vec<i32> {
         Vec::from_iter((0..6).filter(|id| layout.differences.of(*id, "t").is_some()))
+    }
+
+    #[test]
+    fn address_that_all_brokers_share_is_no_difference() {
+        let shared = BTreeMap::from([("LOCAL".to_owned(), (Address::new("localhost", 9094), true))]);
+        let (mut layout, listeners) = (layout(), (0..6).map(|id| (id, shared.clone())));
+        compare_listeners(&mut layout, &listeners.collect(), Some(0));
+        assert!(differing(&layout).is_empty());
     }
 
     #[test]

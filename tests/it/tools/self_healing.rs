@@ -260,6 +260,16 @@ fn broker_with_a_shorter_retention_gets_nothing_from_drain_or_the_healer() {
 }
 
 #[test]
+fn retention_of_a_broker_is_no_difference_for_a_compacted_topic() {
+    let mut cluster = formatted(2);
+    cluster.node(2).configure(&[("log.retention.hours", "1")]);
+    let mut cluster = cluster.started();
+    cluster.create_topic("state", &[&[1], &[1]], &[("cleanup.policy", "compact")]);
+    let plan = Operator::at(cluster.node(1)).run("balance", "");
+    assert!(plan.contains("state-") && !plan.contains("would have"), "{plan}");
+}
+
+#[test]
 fn failed_disk_is_rebuilt() {
     let mut cluster = formatted(3);
     let second = cluster.node(1).data().with_file_name("second");

@@ -186,7 +186,10 @@ fn offer(state: &State<'_>, handovers: &mut Handovers, partition: usize) {
     if let [leader, followers @ ..] = &state.slots[partition][..] {
         let may_lead = |it: &&Slot| {
             let is_alike = state.ignores_differences() || !state.differs(partition, it.at.broker);
-            state.brokers[it.at.broker].is_open && is_alike
+            // The followers delete whatever their leader has deleted.
+            let (layout, id) = (state.layout, state.layout.brokers[it.at.broker].id);
+            let keeps_less = layout.would_keep_less(id, &layout.partitions[partition]);
+            state.brokers[it.at.broker].is_open && is_alike && !keeps_less
         };
         for follower in followers.iter().filter(may_lead) {
             handovers[leader.at.broker]

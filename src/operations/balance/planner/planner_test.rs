@@ -4,7 +4,7 @@ use fastrand::Rng;
 
 use super::*;
 use crate::differences::{Settings, compare_settings};
-use crate::layout::{BRIM_PERCENT, Broker, FILL_PERCENT, FULL_PERCENT, PartitionLayout, Replica};
+use crate::layout::{BRIM_PERCENT, Broker, FILL_PERCENT, FULL_PERCENT, PartitionLayout, Replica, Retention};
 use crate::test_support::{GIB, applied, broker, disk_at, partition, roomy_brokers};
 
 const SEEDS: u64 = 400;
@@ -634,4 +634,20 @@ fn plans_of_a_person_name_a_broker_that_differs() {
         let leads = first.changes.iter().any(|it| it.after[0] == 2);
         assert_eq!(leads, !wishes.drain.is_active());
     }
+}
+
+#[test]
+fn follower_that_keeps_less_is_not_made_the_leader() {
+    let partitions = (0..6).map(|index| partition("t", index, GIB, &[0, 1, 2]));
+    let mut layout = Layout::new(roomy_brokers(3), partitions.collect());
+    let retention = |ms| Retention {
+        ms,
+        bytes: u64::MAX,
+        is_compacted: false,
+        lacks_tiers: false,
+    };
+    let retentions = [(0, retention(7)), (1, retention(7)), (2, retention(1))];
+    layout.retentions.insert("t".into(), retentions.into());
+    let changes = plan(&layout, &balancing()).changes;
+    assert_eq!(Vec::from_iter(changes.iter().map(|it| it.after[0])), [1, 1, 1]);
 }

@@ -103,7 +103,9 @@ pub(super) fn refusal(facts: &Facts, objection: &Objection) -> String {
             format!("Node {node} is the last broker that runs. Start another one first.")
         }
         Objection::TooFewBrokers(cause) => advice::too_few_brokers(cause),
-        Objection::NoRoom(name) => format!("No other broker can take {name}. Add a broker or a disk first."),
+        Objection::NoRoom(name) => {
+            format!("No other broker can take {name}. Remove the obstacle that the plan names first.")
+        }
         Objection::FewerRacks(count, first) => format!(
             "Without node {node}, {} would be in fewer racks, such as {first}. Add a broker with room to its \
              rack first, or give --accept-fewer-racks.",
