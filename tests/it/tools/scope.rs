@@ -224,7 +224,12 @@ fn change_that_would_pass_over_a_part_of_its_input_is_refused() {
         (
             "configs",
             "--alter --user app-* --add-config producer_byte_rate=1000",
-            "is no pattern",
+            "would limit nobody",
+        ),
+        (
+            "configs",
+            "--alter --user User:app --add-config producer_byte_rate=1000",
+            "would limit nobody",
         ),
     ] {
         let refusal = expect(&node, &format!("{name} {flags}"), 1);

@@ -90,7 +90,7 @@ fn settings(case: &Case<'_>) -> Vec<Finding> {
         )
         .step(
             "Correct or remove the setting. A change in a properties file needs a restart, and one with \
-             `kavka configs` does not.",
+             `kavka configs` or `kavka acls` does not.",
         )
     });
     findings.collect()

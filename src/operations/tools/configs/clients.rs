@@ -146,10 +146,11 @@ async fn alter_quotas(call: &Call, cluster: &Cluster, entity: &Entity<'_>, chang
     for (entity_type, wanted) in &filter {
         if let QuotaMatch::Name(name) = wanted
             && !changes.added.is_empty()
-            && is_pattern(name)
+            && (is_pattern(name) || name.starts_with("User:"))
         {
             call.out.object(&format!(
-                "A quota is for one {entity_type}, so {name:?} is no pattern. --entity-default stands for all."
+                "A quota takes one {entity_type}, without a pattern or User: before it, so {name:?} would limit \
+                 nobody. --entity-default stands for all."
             ))?;
         }
     }

@@ -33,7 +33,11 @@ impl RequestContext {
         let view = self.listener_view();
         let quota = throttle.cause.key().to_owned();
         let subject = Subject::ClientId(view.sender.example.client_id.clone());
-        let time_ms = throttle.time_ms.unsigned_abs();
+        // A correction can end a longer pause at any time. A client that is still held back tries again.
+        let time_ms = throttle
+            .time_ms
+            .min(self.broker.quotas.announced_ms_max)
+            .unsigned_abs();
         view.count(RefusalKind::Throttle { quota }, Some(subject), None, time_ms);
     }
 }
@@ -152,6 +156,7 @@ fn is_normal_answer(key: ApiKey, error: ErrorCode) -> bool {
         MemberIdRequired | ConcurrentTransactions | DuplicateSequenceNumber | UnstableOffsetCommit => true,
         TopicAlreadyExists | ElectionNotNeeded | NoReassignmentInProgress | OperationNotAttempted => true,
         UnknownSubscriptionId => true,
+        ControllerIdNotRegistered if key == ApiKey::UnregisterController => true,
         UnsupportedVersion if key == ApiKey::ApiVersions => true,
         UnknownMemberId if key == ApiKey::LeaveGroup => true,
         GroupIdNotFound if key == ApiKey::OffsetFetch => true,
