@@ -1,5 +1,5 @@
-//! Keeps the warnings about settings up to date while stored configs, ACLs and the active controller change.
-//! Each is logged when it begins, and `kavka status` shows it until it ends.
+//! Keeps the warnings about settings up to date while stored configs, ACLs, quotas and the active controller
+//! change. Each is logged when it begins, and `kavka status` shows it until it ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use kavka_client::{ClientError, ControllerChannel};
 use kavka_concepts::ConfigResourceType;
 use kavka_config::describe::ConfigSource;
 use kavka_config::group_config::validate_group_config;
+use kavka_config::topic_guards::spelling::is_misspelled_in_quota;
 use kavka_config::warnings::{roles, stored};
 use kavka_config::{CurrentConfig, KafkaConfig};
 use kavka_metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher, retention_of_brokers};
@@ -29,8 +30,8 @@ const WARNINGS_MAX: usize = 100;
 
 /// It must be installed after the publisher that updates the configuration. Its task ends when it is dropped.
 pub(super) struct SettingWarnings {
-    /// It announces each change of configs or ACLs, and counts those that can change a comparison with the
-    /// controller.
+    /// It announces each change of configs, ACLs or quotas, and counts those that can change a comparison
+    /// with the controller.
     changes: watch::Sender<u64>,
 }
 
@@ -57,7 +58,9 @@ impl MetadataPublisher for SettingWarnings {
                 .iter()
                 .any(|it| it.resource_type == ConfigResourceType::Broker);
         let has_other_brokers = delta.previous().cluster.brokers.len() != image.cluster.brokers.len();
-        if must_compare || has_other_brokers || !changed.is_empty() || delta.previous().acls != image.acls {
+        let has_other_guards =
+            delta.previous().acls != image.acls || delta.previous().client_quotas != image.client_quotas;
+        if must_compare || has_other_brokers || !changed.is_empty() || has_other_guards {
             self.changes
                 .send_modify(|count| *count += u64::from(must_compare));
         }
@@ -81,6 +84,7 @@ async fn run(
         let (count, config) = (*changes.borrow_and_update(), current.load());
         if config.is_broker() && (has_changed_meanwhile || !must_ask_again) {
             of_resources = of_topics_and_groups(&config, &metadata.image());
+            of_resources.extend(of_quotas(&metadata.image()));
         }
         if config.is_broker() && judged_acls.as_ref() != Some(&metadata.image().acls) {
             let image = metadata.image();
@@ -167,6 +171,18 @@ fn of_acls(image: &MetadataImage) -> BTreeSet<String> {
         }
     }
     warnings
+}
+
+fn of_quotas(image: &MetadataImage) -> impl Iterator<Item = String> {
+    let names = image
+        .client_quotas
+        .by_entity
+        .iter()
+        .flat_map(|(entity, _)| entity.values().flatten());
+    let misspelled = BTreeSet::from_iter(names.filter(|name| is_misspelled_in_quota(name)));
+    misspelled.into_iter().map(|name| {
+        format!("The quota for {name:?} limits nobody. A quota takes one name, without a pattern or User: before it.")
+    })
 }
 
 /// There is one warning for each key, however many topics or groups set it.

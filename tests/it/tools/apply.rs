@@ -256,6 +256,12 @@ fn misspelled_guard_is_refused_unless_it_is_stored_and_then_status_names_it() {
     let flags = "--add --deny-principal User:a --topic cards-. --resource-pattern-type prefixed";
     run(&format!("kafka-acls.sh {flags}"), 0, "");
     Operator::at(&node).sees("setting", "is not read as a regular expression");
+    run(
+        "kafka-configs.sh --alter --user ext-* --add-config producer_byte_rate=1",
+        0,
+        "",
+    );
+    Operator::at(&node).sees("setting", "limits nobody");
     apply(
         &(export(node.address()) + "---\ntopics: {new: {}}"),
         0,

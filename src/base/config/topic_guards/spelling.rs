@@ -60,6 +60,11 @@ pub fn is_pattern(name: &str) -> bool {
     name.ends_with('*') || (!name.contains('=') && is_plainly_expression(name))
 }
 
+/// True for the name of a quota's user or client id that is a pattern, or a principal as ACLs spell it.
+pub fn is_misspelled_in_quota(name: &str) -> bool {
+    is_pattern(name) || name.starts_with("User:")
+}
+
 /// A lone `|`, `\` or `$` proves nothing, as in the users `auth0|7`, `SHOP\ada` and `HOST$`.
 fn is_plainly_expression(entry: &str) -> bool {
     let is_any_ending = |stem: &str| stem.is_empty() || stem.ends_with(SEPARATORS);

@@ -17,7 +17,7 @@ use kavka_concepts::client_quotas::{
 use kavka_concepts::topic_name;
 use kavka_config::ConfigType;
 use kavka_config::topic_guards::covers;
-use kavka_config::topic_guards::spelling::{Names, check_entry, is_pattern};
+use kavka_config::topic_guards::spelling::{Names, check_entry, is_misspelled_in_quota};
 use kavka_copying::configs::{Values, is_marked};
 use kavka_security::acl::AccessControlEntry;
 use kavka_shell::{ToolError, ToolResult, fail};
@@ -321,7 +321,7 @@ impl Files {
             ));
         }
         let mut names = entity.values().flatten();
-        if let Some(name) = names.find(|it| is_pattern(it) || it.starts_with("User:")) {
+        if let Some(name) = names.find(|it| is_misspelled_in_quota(it)) {
             let message = format!(
                 "{}:{}: {name:?} is refused. A quota takes one name, without a pattern or User: before it. For all \
                  users or client ids, write `default: user` or `default: client-id`.",

@@ -12,7 +12,7 @@ use kavka_concepts::client_quotas::{
     PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, USER,
 };
 use kavka_config::java::java_order::{java_hash, sort_by_hash};
-use kavka_config::topic_guards::spelling::is_pattern;
+use kavka_config::topic_guards::spelling::is_misspelled_in_quota;
 use kavka_config::value::java_double;
 use kavka_security::sasl::scram::{MIN_ITERATIONS, ScramMechanism};
 use kavka_shell::client_keys::CURLY_QUOTES;
@@ -146,7 +146,7 @@ async fn alter_quotas(call: &Call, cluster: &Cluster, entity: &Entity<'_>, chang
     for (entity_type, wanted) in &filter {
         if let QuotaMatch::Name(name) = wanted
             && !changes.added.is_empty()
-            && (is_pattern(name) || name.starts_with("User:"))
+            && is_misspelled_in_quota(name)
         {
             call.out.object(&format!(
                 "A quota takes one {entity_type}, without a pattern or User: before it, so {name:?} would limit \
