@@ -24,6 +24,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(600);
 pub const NO_RESPONSE: ErrorCode = ErrorCode::NetworkException;
 
 pub struct Client {
+    pub id: &'static str,
     pub setup: Rc<Setup>,
     pub invariants: Rc<RefCell<Invariants>>,
     peers: BTreeMap<i32, Peer>,
@@ -35,6 +36,7 @@ pub struct Client {
 impl Client {
     pub fn new(setup: Rc<Setup>, invariants: Rc<RefCell<Invariants>>) -> Self {
         Self {
+            id: "client",
             setup,
             invariants,
             peers: BTreeMap::new(),
@@ -51,7 +53,7 @@ impl Client {
     ) -> Result<R::Response, ErrorCode> {
         let peer = self.peers.entry(id).or_insert_with(|| {
             let address = Address::new(SimHost::ip_of(id).to_string(), BROKER_PORT);
-            Connector::new("client", REQUEST_TIMEOUT).peer(address)
+            Connector::new(self.id, REQUEST_TIMEOUT).peer(address)
         });
         let response = peer.send_up_to(version, REQUEST_TIMEOUT, |_| request).await;
         response.map_err(|error| {

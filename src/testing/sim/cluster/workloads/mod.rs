@@ -18,6 +18,7 @@ pub mod offsets;
 pub mod operator;
 pub mod producers;
 mod protected_topic;
+mod quotas;
 pub mod reading;
 pub mod recreated_topic;
 mod share_groups;
@@ -91,7 +92,7 @@ pub fn choose(setup: &Setup) -> Vec<Box<dyn Workload>> {
 }
 
 /// Each run with this choice has changing settings, a topic that is deleted while it is in use, one that is
-/// protected, one that grows under a group, and brokers in maintenance.
+/// protected, one that grows under a group, brokers in maintenance, and changing quotas.
 pub fn choose_with_administrator(_: &Setup) -> Vec<Box<dyn Workload>> {
     vec![
         Box::new(changing_topic::ChangingTopic),
@@ -99,6 +100,7 @@ pub fn choose_with_administrator(_: &Setup) -> Vec<Box<dyn Workload>> {
         Box::new(protected_topic::ProtectedTopic),
         Box::new(growing_topic::GrowingTopic),
         Box::new(maintenance::Maintenance),
+        Box::new(quotas::Quotas),
     ]
 }
 
