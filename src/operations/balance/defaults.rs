@@ -13,6 +13,7 @@ use kavka_config::topic_guards::covers;
 use kavka_config::topic_guards::schema_checks::CHECK_LISTS;
 use kavka_config::value::split_list;
 use kavka_protocol::ErrorCode;
+use kavka_protocol::internal_topics::is_internal;
 
 /// The configs of a topic that its clients can notice, each with the broker's key for its default.
 const NOTICEABLE: [(&str, &str); 13] = [
@@ -150,10 +151,12 @@ fn retention(entries: &[ConfigEntry], of_broker: &BTreeMap<&str, &str>) -> Reten
 
 fn settings(topic: &str, entries: &[ConfigEntry], of_broker: &BTreeMap<&str, &str>) -> Settings {
     let policy = value(entries, "cleanup.policy").unwrap_or_default();
+    // No client reads the topics of the coordinators, so none notices when they are compacted.
+    let shows_compaction = policy.contains("compact") && !is_internal(topic);
     let noticeable = NOTICEABLE.into_iter().filter(|(of_topic, key)| {
         let is_of_deletion = of_topic.starts_with("retention.");
         let is_of_compaction = key.starts_with("log.cleaner.");
-        (!is_of_deletion || policy.contains("delete")) && (!is_of_compaction || policy.contains("compact"))
+        (!is_of_deletion || policy.contains("delete")) && (!is_of_compaction || shows_compaction)
     });
     let values = noticeable.filter_map(|(of_topic, key)| Some((key, value(entries, of_topic)?.to_owned())));
     let mut settings = Settings::from_iter(values);

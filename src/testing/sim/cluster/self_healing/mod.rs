@@ -169,15 +169,15 @@ fn set_for_cluster(world: &mut World, key: &str, value: &'static str) {
     );
 }
 
-/// A broker whose retention is shorter than another's gets no replicas.
-fn even_out_retention(world: &mut World) {
+/// A broker whose retention is shorter than another's gets no replicas, and one that compacts at other times
+/// gets only those that are lost.
+fn even_out_cleanup(world: &mut World) {
+    let lags = ["min", "max"].map(|bound| format!("log.cleaner.{bound}.compaction.lag.ms"));
+    let keys = RETENTION.map(str::to_owned).into_iter().chain(lags);
+    let unset = Vec::from_iter(keys.map(|key| (key, UNSET)));
     for id in world.setup.brokers.clone() {
         if !is_out(&world.machines[&id]) {
-            set(
-                world,
-                ConfigResource::broker(id),
-                RETENTION.map(|key| (key.to_owned(), UNSET)).into(),
-            );
+            set(world, ConfigResource::broker(id), unset.clone());
         }
     }
 }
@@ -220,7 +220,7 @@ fn simulate(seed: u64) {
     ]);
     give_room(world);
     set_for_cluster(world, SELF_HEALING, pick(&settings(8)));
-    even_out_retention(world);
+    even_out_cleanup(world);
     raise_low_rates(world);
     let cancelled_ms = Cell::new(0);
     await_rest(world, 1, |world| {
@@ -232,7 +232,7 @@ fn simulate(seed: u64) {
     });
     bring_all_back(world);
     recover(world, &workloads, activities);
-    even_out_retention(world);
+    even_out_cleanup(world);
     match seed % 3 {
         0 if world.setup.brokers.len() < BROKERS_MAX => events::join(world),
         1 => relieve_at_rest(world),
