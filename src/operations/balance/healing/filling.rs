@@ -6,12 +6,15 @@ use std::time::Duration;
 use super::Survey;
 use super::needs::wishes;
 use super::watch::{Times, Watch};
-use crate::layout::{Broker, Disk, Drain, Layout};
+use crate::layout::{Broker, Disk, Drain, FILL_PERCENT, Layout};
 use crate::planner;
 
 /// A plan may be interrupted or lose some of its changes, so a fill goes on until a new plan finds nothing to
 /// do. But a cluster may change faster than it can be balanced.
 const PLANS_MAX: u32 = 5;
+/// A fill begins only if a disk is emptier than this. A relief ends a little below the mark up to which moves
+/// fill a disk, and a fill would then bring back what has just left.
+const ROOMY_PERCENT: u64 = FILL_PERCENT - 10;
 
 type OpenDisks = Vec<(i32, Vec<bool>)>;
 
@@ -93,8 +96,10 @@ fn underfilled(survey: &Survey, unfinished: &BTreeMap<i32, u32>) -> BTreeSet<i32
     let mut found = BTreeSet::new();
     for ((broker, [before, after]), disks) in layout.brokers.iter().zip(&plan.loads).zip(&plan.disk_bytes) {
         let mut disks = disks.iter().filter(|_| broker.disks.len() > 1);
+        let has_room = |it: &Disk| it.is_open() && it.replica_bytes < it.limit(ROOMY_PERCENT);
         let is_underfilled = match unfinished.contains_key(&broker.id) {
             true => before.replicas < after.replicas || disks.any(|[now, due]| now < due),
+            false if !broker.disks.iter().any(has_room) => false,
             false => {
                 has_few(before.replicas, after.replicas)
                     || disks.any(|[now, due]| is_nearly_empty(*now, *due))

@@ -299,6 +299,16 @@ fn full_disk_is_relieved_once_and_not_filled_again() {
 }
 
 #[test]
+fn broker_is_not_filled_for_the_sake_of_a_little_room() {
+    for (other_gib, moves) in [(75, 0), (65, 15)] {
+        let mut model = Model::new(4, 3, None);
+        let disk = &mut model.survey.layout.brokers[3].disks[0];
+        (disk.other_bytes, disk.is_alone) = (other_gib * GIB, true);
+        assert_eq!(model.run_minutes(600), moves);
+    }
+}
+
+#[test]
 fn replica_that_waits_for_its_deletion_calls_for_no_further_relief() {
     let mut model = Model::new(4, 4, None);
     model.refresh();

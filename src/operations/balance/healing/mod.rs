@@ -256,7 +256,10 @@ impl Term<'_> {
         // written, no move starts.
         executor.prepare(layout, &starting, Some(rate)).await?;
         site.flush().await?;
-        if self.orders().mode == HealingMode::On {
+        // The requests above can take long. The replicas of a broker that has returned meanwhile must stay, so
+        // the next round plans anew.
+        let orders = self.orders();
+        if orders.mode == HealingMode::On && orders.running.is_subset(&survey.orders.running) {
             executor.start(&starting).await?;
         }
         let moving = Vec::from_iter(executor.journal.started.keys().map(Into::into));

@@ -45,6 +45,8 @@ pub struct Machine {
     pub ended_ms: i64,
     /// When a fault that had filled its disk last ended.
     pub was_full_ms: Option<i64>,
+    /// When a small log directory last got ample room again.
+    pub was_small_ms: Option<i64>,
     /// True if the node has a reason to end with an error, such as a full disk.
     pub may_fail: bool,
     /// It still has the disk with which it was retired.
@@ -104,6 +106,7 @@ impl Machine {
             looks_up_schemas: false,
             ended_ms: 0,
             was_full_ms: None,
+            was_small_ms: None,
             may_fail: false,
             is_retired: false,
             failures: Vec::new(),

@@ -330,7 +330,11 @@ impl HealerJudge {
         };
         let is_small = |id: &i32| {
             let disk = machines[id].sized_disk.as_ref().unwrap();
-            !disk.sizes.lock().is_empty() || machines[id].disk.space(Path::new(DATA_DIR)).is_ok()
+            // A broker reports a full disk until its next check of the space.
+            let room_since_ms = machines[id].was_small_ms.max(machines[id].was_full_ms);
+            room_since_ms.is_some_and(|ms| now_ms() < ms + 2 * REACTION_MS)
+                || !disk.sizes.lock().is_empty()
+                || machines[id].disk.space(Path::new(DATA_DIR)).is_ok()
         };
         let purpose = match () {
             () if sources.iter().any(is_down) => "rebuilds a broker",

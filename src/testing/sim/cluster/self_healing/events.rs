@@ -111,7 +111,7 @@ impl Event {
                 machine.broken_dirs.insert(dir.into(), fastrand::bool());
                 machine.may_fail = true;
             }
-            Self::SmallDisk if fastrand::u8(..4) == 0 => sized_disk(world, id).sizes.lock().clear(),
+            Self::SmallDisk if fastrand::u8(..4) == 0 => give_room(world, id),
             Self::SmallDisk => {
                 note_struck(self);
                 shrink(world, id, pick(setup.log_dirs()));
@@ -159,6 +159,13 @@ impl Event {
 
 pub fn sized_disk(world: &World, id: HostId) -> &SizedDisk {
     world.machines[&id].sized_disk.as_ref().unwrap()
+}
+
+pub fn give_room(world: &mut World, id: HostId) {
+    let sizes = std::mem::take(&mut *sized_disk(world, id).sizes.lock());
+    if !sizes.is_empty() {
+        world.machine(id).was_small_ms = Some(now_ms());
+    }
 }
 
 /// Returns the directory's new size.

@@ -320,9 +320,9 @@ fn relieve_at_rest(world: &mut World) {
     give_room(world);
 }
 
-fn give_room(world: &World) {
-    for id in &world.setup.brokers {
-        sized_disk(world, *id).sizes.lock().clear();
+fn give_room(world: &mut World) {
+    for id in world.setup.brokers.clone() {
+        events::give_room(world, id);
     }
 }
 
