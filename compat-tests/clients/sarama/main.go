@@ -235,12 +235,17 @@ func admin(context.Context) error {
 	if err := admin.CreatePartitions(topic, 4, nil, false); err != nil {
 		return err
 	}
-	topics, err := admin.ListTopics()
-	if err != nil {
-		return err
-	}
-	if err := equal("partitions", topics[topic].NumPartitions, int32(4)); err != nil {
-		return err
+	// The broker that answers may not have replayed the change yet.
+	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(50 * time.Millisecond) {
+		topics, err := admin.ListTopics()
+		if err != nil {
+			return err
+		}
+		if err = equal("partitions", topics[topic].NumPartitions, int32(4)); err == nil {
+			break
+		} else if time.Now().After(deadline) {
+			return err
+		}
 	}
 	entries, err := admin.DescribeConfig(sarama.ConfigResource{Type: sarama.TopicResource, Name: topic, ConfigNames: []string{"cleanup.policy"}})
 	if err != nil {

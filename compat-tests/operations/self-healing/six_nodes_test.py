@@ -135,7 +135,11 @@ class Story:
             f"`kavka status` to say that self-healing will {aim}", lambda: aim in self.status(), pause_max=1
         )
         self.follow_moves(name, since, is_done)
-        wait_for("`kavka status` to be silent about it", lambda: aim not in self.status(), pause_max=1)
+
+        def tells_only_of_the_end() -> bool:
+            return aim not in self.status().replace(f"its moves to {aim}", "")
+
+        wait_for("`kavka status` to tell only that it has ended", tells_only_of_the_end, pause_max=1)
         told = [line for line in self.machines.type("kavka changes || true").splitlines() if aim in line]
         print(*told, sep="\n")
         assert re.search("moves .*has ended", "".join(told)), f"`kavka changes` tells only {told}"
