@@ -43,9 +43,8 @@ pub const ADMIT_TAG: i32 = 27_561;
 pub const LAST_COPY_TAG: i32 = 27_500;
 /// In a partition of OffsetFetch: what the offset was about a minute ago, and since when.
 pub const EARLIER_OFFSET_TAG: i32 = 27_510;
-/// In a partition of an OffsetFetch that lists all offsets: an empty field, which says that the offset is the
-/// log's start, and that the group has not committed it.
-pub const START_TAG: i32 = 27_542;
+/// In a group of OffsetFetch: an empty field, which asks for no start where the group has committed nothing.
+pub const WITHOUT_STARTS_TAG: i32 = 27_542;
 /// In ListGroups: topics with commas between them. A group without members is listed only if it has offsets
 /// on one of them.
 pub const GROUPS_OF_TOPICS_TAG: i32 = 27_541;

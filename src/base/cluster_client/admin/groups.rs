@@ -33,8 +33,7 @@ use kavka_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest,
     OffsetFetchResponse,
 };
-use kavka_protocol::private_tags::GROUPS_OF_TOPICS_TAG;
-use kavka_protocol::private_tags::START_TAG;
+use kavka_protocol::private_tags::{GROUPS_OF_TOPICS_TAG, WITHOUT_STARTS_TAG};
 
 const ANY_VERSION: i16 = i16::MAX;
 /// Later versions of OffsetFetch and OffsetCommit name topics by their ids.
@@ -57,8 +56,6 @@ pub struct CommittedOffset {
     pub offset: i64,
     pub leader_epoch: i32,
     pub metadata: String,
-    /// True if the group has committed nothing here, and kavka lets it begin at the log's start.
-    pub is_start: bool,
 }
 
 /// What a group has stored for each of its partitions, in the order of the response.
@@ -173,7 +170,12 @@ impl Cluster {
 
     /// All offsets that each group has committed.
     pub async fn offsets_of_groups(&self, groups: &[String]) -> ByGroup<GroupOffsets<CommittedOffset>> {
-        self.fetch_offsets(groups, false).await
+        self.fetch_offsets(groups, false, None).await
+    }
+
+    /// Like [`Self::offsets_of_groups`], but without the starts that kavka shows where nothing is committed.
+    pub async fn offsets_without_starts(&self, groups: &[String]) -> ByGroup<GroupOffsets<CommittedOffset>> {
+        self.fetch_offsets(groups, false, Some(WITHOUT_STARTS_TAG)).await
     }
 
     /// Like [`Self::offsets_of_groups`], but from Kafka 2.5 on, a partition for which a transaction is
@@ -182,19 +184,21 @@ impl Cluster {
         &self,
         groups: &[String],
     ) -> ByGroup<GroupOffsets<CommittedOffset>> {
-        self.fetch_offsets(groups, true).await
+        self.fetch_offsets(groups, true, None).await
     }
 
     fn fetch_offsets<'a>(
         &'a self,
         groups: &'a [String],
         require_stable: bool,
+        tag: Option<i32>,
     ) -> BoxFuture<'a, ByGroup<GroupOffsets<CommittedOffset>>> {
         Box::pin(async move {
             let wanted = |group| {
                 OffsetFetchRequestGroup::default()
                     .with_group_id(group)
                     .with_topics(None)
+                    .with_unknown_tagged_fields(tag.into_iter().map(|it| (it, Default::default())).collect())
             };
             let request = |version, groups: Vec<GroupId>| {
                 offset_fetch_request(version, groups.into_iter().map(wanted).collect(), require_stable)
@@ -429,7 +433,6 @@ fn offsets_of(group: &OffsetFetchResponseGroup) -> ClusterResult<GroupOffsets<Co
                 offset: answer.committed_offset,
                 leader_epoch: answer.committed_leader_epoch,
                 metadata: answer.metadata.as_deref().unwrap_or_default().to_owned(),
-                is_start: answer.unknown_tagged_fields.contains_key(&START_TAG),
             });
             let has_commit = answer.committed_offset >= 0;
             if has_commit || offset.is_err() {

@@ -236,7 +236,7 @@ fn leads_needlessly(image: &MetadataImage, partition: &PartitionRegistration) ->
 }
 
 fn check_partitions(before: &MetadataImage, image: &MetadataImage) {
-    let mut in_maintenance = image.configs.in_maintenance().into_iter();
+    let mut in_maintenance = image.configs.in_maintenance().iter();
     assert!(in_maintenance.all(|id| image.cluster.broker(*id).is_some()));
     for id in image.cluster.brokers.keys() {
         let mut partitions = image.topics.partitions();

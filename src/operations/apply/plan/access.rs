@@ -271,7 +271,11 @@ impl Planner<'_> {
                 ));
                 continue;
             }
-            for mechanism in extras.into_iter().filter(|_| !clients.contains(&principal)) {
+            let may_use_any_topic = !with_acls.contains(principal.as_str());
+            if clients.contains(&principal) || (may_use_any_topic && !self.used_topics.is_empty()) {
+                continue;
+            }
+            for mechanism in extras {
                 self.prune(
                     Stage::PrunedUsers,
                     Change::RemovePassword(name.clone(), mechanism),

@@ -256,8 +256,8 @@ impl Term<'_> {
         // written, no move starts.
         executor.prepare(layout, &starting, Some(rate)).await?;
         site.flush().await?;
-        // The requests above can take long. The replicas of a broker that has returned meanwhile must stay, so
-        // the next round plans anew.
+        // The requests above can take long. The replicas of a broker that has returned meanwhile must stay,
+        // so the next round plans anew.
         let orders = self.orders();
         if orders.mode == HealingMode::On && orders.running.is_subset(&survey.orders.running) {
             executor.start(&starting).await?;

@@ -147,11 +147,8 @@ pub async fn read(cluster: &Cluster, groups: &[Group], topics: &TopicIds) -> Pos
 /// Like [`read`], but without the starts that kavka shows where a group has committed nothing. At a
 /// destination, such a start must not keep a group from getting its position.
 pub async fn read_committed(cluster: &Cluster, groups: &[Group], topics: &TopicIds) -> PositionsRead {
-    let mut all = Box::pin(cluster.offsets_of_groups(&ids_of(groups, |it| !it.is_share_group))).await;
-    for offsets in all.values_mut().flatten() {
-        offsets.retain(|(_, offset)| !offset.as_ref().is_ok_and(|it| it.is_start));
-    }
-    with_share_groups(cluster, groups, topics, all).await
+    let committed = Box::pin(cluster.offsets_without_starts(&ids_of(groups, |it| !it.is_share_group))).await;
+    with_share_groups(cluster, groups, topics, committed).await
 }
 
 /// Like [`read`], but a position that an open transaction may still change is an error.

@@ -49,6 +49,7 @@ use kavka_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupRequest,
     SyncGroupResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
+use kavka_protocol::private_tags::WITHOUT_STARTS_TAG;
 use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_replica::ReplicaManager;
 use kavka_telemetry::warn;
@@ -387,7 +388,10 @@ impl GroupCoordinatorService {
         let fetch = move |shard: &GroupShard, high_watermark: Option<i64>| {
             let image = metadata.load();
             let mut response = shard.fetch_offsets(&request, high_watermark, &image)?;
-            let missing = shard.show_starts(&mut response, request.topics.is_none(), &log_starts, &image);
+            let missing = match request.unknown_tagged_fields.contains_key(&WITHOUT_STARTS_TAG) {
+                true => MissingStarts::default(),
+                false => shard.show_starts(&mut response, request.topics.is_none(), &log_starts, &image),
+            };
             if let Some(now_ms) = asked_ms {
                 shard.add_standstills(&mut response, now_ms);
             }

@@ -34,7 +34,7 @@ use kavka_metadata::{MetadataImage, TopicImage};
 use kavka_protocol::StrBytes;
 use kavka_protocol::messages::TopicName;
 use kavka_protocol::messages::offset_fetch_response::{OffsetFetchResponseGroup, OffsetFetchResponseTopics};
-use kavka_protocol::private_tags::{PARTITION_COUNT_TAG, START_TAG};
+use kavka_protocol::private_tags::PARTITION_COUNT_TAG;
 use kavka_protocol::records::group::{OffsetCommitValue, SubscriptionNoteKey, SubscriptionNoteValue};
 
 /// The note on a topic calls `empty_partitions` new, and all from `new_from` on. If the name has another id
@@ -261,9 +261,6 @@ impl GroupShard {
                 }
                 let partition = TopicPartition::new(name.as_str(), index);
                 answer.committed_offset = log_starts.get(&partition).copied().unwrap_or(0);
-                if is_list {
-                    answer.unknown_tagged_fields.insert(START_TAG, Bytes::new());
-                }
                 if index < count && !log_starts.contains_key(&partition) {
                     missing.partitions.insert(partition);
                 }
