@@ -174,6 +174,9 @@ fn dead_groups_neither_hide_the_lag_of_live_ones_nor_are_listed_for_other_topics
     let node = Node::start(&[
         ("kavka.metrics.listener", &listener),
         ("offsets.topic.num.partitions", "1"),
+        // The member sends no heartbeats, and must outlast the test on a slow machine.
+        ("group.consumer.session.timeout.ms", "600000"),
+        ("group.consumer.max.session.timeout.ms", "600000"),
     ]);
     let mut client = Client::connect(node.address());
     for name in ["orders", "unread"] {
