@@ -1,5 +1,5 @@
-//! Reads and writes the fields of a message by hand, for Produce and Fetch. Their generated types would cost
-//! each request several allocations and a second pass over its bytes.
+//! Reads and writes the fields of a message by hand, for Produce, Fetch and Metadata. Their generated types
+//! would cost each request several allocations and a second pass over its bytes.
 //!
 //! A reader accepts only the usual forms, and returns `None` for all else, such as an unknown tag or a string
 //! that is not UTF-8. The caller then turns to the generated code, which alone decides what is malformed.

@@ -25,6 +25,8 @@ pub enum Reply<T> {
     TwoStage(BoxFuture<T>),
     /// A body that the handler encoded itself, with file ranges in it (fetch).
     Encoded(Vec<ResponsePart>),
+    /// A whole response that the handler encoded itself (Metadata).
+    Frame(Result<ResponseFrame, EncodeError>),
     /// The client expects no answer (produce with acks=0).
     Nothing,
     /// Reports an error by closing the connection: for a produce with acks=0, which gets no response, or for
@@ -44,6 +46,7 @@ impl<T> fmt::Debug for Reply<T> {
             Self::Value(_) => "Value",
             Self::TwoStage(_) => "TwoStage",
             Self::Encoded(_) => "Encoded",
+            Self::Frame(_) => "Frame",
             Self::Nothing => "Nothing",
             Self::CloseConnection => "CloseConnection",
         })
@@ -74,13 +77,20 @@ impl ResponsePart {
 #[derive(Debug, Clone, Default)]
 pub struct ResponseFrame {
     pub parts: Vec<ResponsePart>,
+    /// The number of its error codes, if its encoder knows that all are NONE. That spares a search for them.
+    pub successes: Option<u64>,
 }
 
 impl ResponseFrame {
-    pub fn from_bytes(bytes: Bytes) -> Self {
+    pub fn from_parts(parts: Vec<ResponsePart>) -> Self {
         Self {
-            parts: vec![ResponsePart::Bytes(bytes)],
+            parts,
+            successes: None,
         }
+    }
+
+    pub fn from_bytes(bytes: Bytes) -> Self {
+        Self::from_parts(vec![ResponsePart::Bytes(bytes)])
     }
 
     pub fn len(&self) -> usize {
@@ -202,6 +212,6 @@ impl ResponseHead {
         self.put_header(&mut buffer);
         body.retain(|part| !part.is_empty());
         body.insert(0, ResponsePart::Bytes(buffer.freeze()));
-        Ok(ResponseFrame { parts: body })
+        Ok(ResponseFrame::from_parts(body))
     }
 }

@@ -226,6 +226,9 @@ impl RequestMetrics {
         let (Some(key), Some(api)) = (ApiKey::from_code(request.key), self.slot_of(request)) else {
             return;
         };
+        if let Some(successes) = response.successes {
+            return api.count_error(ErrorCode::None.code(), successes);
+        }
         // Most codes are NONE, so these are summed up for one atomic addition.
         let mut successes = 0;
         layout::visit_error_codes(key, request.version, response.walkable(), |code| match code {

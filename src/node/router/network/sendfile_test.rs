@@ -154,7 +154,7 @@ async fn file_that_cannot_tell_what_is_cached_is_read_once_and_never_by_a_worker
     let socket = Socket::from(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap());
     let (mut peer, _) = listener.accept().await.unwrap();
     let (mut received, bytes_moved) = (vec![0; expected.concat().len()], AtomicU64::new(0));
-    let writing = write_frame(&socket, ResponseFrame { parts }, &bytes_moved);
+    let writing = write_frame(&socket, ResponseFrame::from_parts(parts), &bytes_moved);
     tokio::try_join!(writing, peer.read_exact(&mut received)).unwrap();
     assert!(received == expected.concat());
     assert_eq!(
@@ -163,6 +163,6 @@ async fn file_that_cannot_tell_what_is_cached_is_read_once_and_never_by_a_worker
     );
 
     let parts = vec![records(0, NETWORK_FILE_BYTES - 1, 2)];
-    let written = write_frame(&socket, ResponseFrame { parts }, &bytes_moved).await;
+    let written = write_frame(&socket, ResponseFrame::from_parts(parts), &bytes_moved).await;
     assert_eq!(written.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
 }

@@ -71,9 +71,10 @@ impl Puppet {
                     ResponsePart::Bytes(Bytes::from_static(b"-")),
                     slice(6, 2),
                 ];
-                Ok(Answer::Ready(ResponseFrame { parts }))
+                Ok(Answer::Ready(ResponseFrame::from_parts(parts)))
             }
             Some(b'g') => Ok(Answer::Ready(ResponseFrame {
+                successes: None,
                 parts: vec![ResponsePart::File(FileSlice {
                     file: self.file.clone().unwrap(),
                     position: 0,

@@ -60,6 +60,7 @@ where
                 Ok(Answer::Ready(head.frame(parts)?))
             }
             Ok(Reply::Encoded(parts)) => Ok(counted(context, &body, head.frame(parts)?)),
+            Ok(Reply::Frame(frame)) => Ok(counted(context, &body, frame?)),
             Ok(Reply::TwoStage(later)) => {
                 let encoded = Box::pin(async move { head.encode(&later.await) });
                 answer_later(context, body, encoded).await

@@ -19,7 +19,7 @@ impl RequestContext {
     /// `request` is the body of the request that `response` answers.
     pub(crate) fn count_errors(&self, request: &[u8], response: &ResponseFrame) {
         let (key, version) = (self.api_key, self.api_version);
-        if only_looks(key) && self.broker.authorizer.is_none() {
+        if response.successes.is_some() || (only_looks(key) && self.broker.authorizer.is_none()) {
             return;
         }
         let mut has_error = false;

@@ -73,8 +73,7 @@ impl FetchAnswerBody<'_> {
             .map(|partition| partition.data.records_size())
             .sum();
         head.set_size_with_files(&mut encoder.out.bytes, file_bytes)?;
-        let parts = encoder.into_parts();
-        Ok(ResponseFrame { parts })
+        Ok(ResponseFrame::from_parts(encoder.into_parts()))
     }
 }
 

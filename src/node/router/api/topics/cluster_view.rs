@@ -19,6 +19,12 @@ pub(crate) struct BrokerNode<'a> {
 }
 
 impl BrokerNode<'_> {
+    /// False if the broker is fenced, or if its replica is in a directory that has failed.
+    pub fn serves(&self, partition: &PartitionRegistration) -> bool {
+        let directory = partition.directory_of(self.broker.id);
+        !self.broker.fenced && directory.is_none_or(|it| self.broker.may_serve_from(it))
+    }
+
     pub fn id(&self) -> BrokerId {
         BrokerId(self.broker.id)
     }
@@ -51,13 +57,14 @@ impl<'a> ClusterView<'a> {
         self.node(id).filter(|node| !node.broker.fenced)
     }
 
-    /// Returns the unfenced brokers, sorted by id.
+    /// Returns the brokers that have the listener, sorted by id.
+    pub fn nodes(self) -> impl Iterator<Item = BrokerNode<'a>> {
+        let ids = self.image.cluster.brokers.keys();
+        ids.filter_map(move |id| self.node(*id))
+    }
+
     pub fn alive_nodes(self) -> impl Iterator<Item = BrokerNode<'a>> {
-        self.image
-            .cluster
-            .brokers
-            .keys()
-            .filter_map(move |id| self.alive_node(*id))
+        self.nodes().filter(|node| !node.broker.fenced)
     }
 
     /// Clients are told that a random live broker is the controller, because each one forwards (KIP-590).
@@ -81,18 +88,9 @@ impl<'a> ClusterView<'a> {
         partition
             .replicas
             .iter()
-            .filter(|id| self.is_replica_offline(partition, **id))
+            .filter(|id| !self.node(**id).is_some_and(|node| node.serves(partition)))
             .map(|id| BrokerId(*id))
             .collect()
-    }
-
-    fn is_replica_offline(self, partition: &PartitionRegistration, id: i32) -> bool {
-        match self.alive_node(id) {
-            Some(node) => partition
-                .directory_of(id)
-                .is_some_and(|directory| !node.broker.may_serve_from(directory)),
-            None => true,
-        }
     }
 }
 

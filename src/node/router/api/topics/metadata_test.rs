@@ -1,13 +1,51 @@
 use super::*;
 use crate::test_support::{LISTENER, broker as registered, image, text, topic, topic_id};
 use kavka_metadata::MetadataImage;
+use kavka_protocol::messages::TopicName;
 use kavka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kavka_protocol::messages::metadata_response::MetadataResponsePartition;
+use kavka_protocol::{ApiKey, Decodable, Encodable, layout};
 
-fn view(image: &MetadataImage) -> ClusterView<'_> {
-    ClusterView {
+/// Decodes the response with the library, which must also encode it to the same bytes.
+fn response(version: i16, image: &MetadataImage, topics: Vec<ListedTopic<'_>>) -> MetadataResponse {
+    let view = ClusterView {
         image,
         listener: LISTENER,
-    }
+    };
+    let body = MetadataBody {
+        view,
+        brokers: view.alive_nodes().collect(),
+        cluster_id: "cluster",
+        controller_id: 1,
+        topics,
+        cluster_operations: NO_OPERATIONS,
+    };
+    let head = ResponseHead {
+        api: "Metadata",
+        api_version: version,
+        correlation_id: 7,
+        header_version: ApiKey::Metadata.response_header_version(version),
+    };
+    let frame = body.encode(&head).unwrap();
+    let mut codes = Vec::new();
+    layout::visit_error_codes(ApiKey::Metadata, version, frame.walkable(), |code| {
+        codes.push(code)
+    });
+    assert_eq!(
+        frame.successes,
+        codes.iter().all(|it| *it == 0).then_some(codes.len() as u64)
+    );
+    let bytes = frame
+        .without_size_prefix()
+        .unwrap()
+        .slice(4 + head.header_version as usize..);
+    let (response, mut again) = (
+        MetadataResponse::decode(&mut bytes.clone(), version).unwrap(),
+        Vec::new(),
+    );
+    response.encode(&mut again, version).unwrap();
+    assert_eq!(again, bytes);
+    response
 }
 
 fn one_topic(brokers: [(i32, &str, bool); 2]) -> MetadataImage {
@@ -20,7 +58,7 @@ fn one_topic(brokers: [(i32, &str, bool); 2]) -> MetadataImage {
 }
 
 fn only_partition(version: i16, image: &MetadataImage) -> MetadataResponsePartition {
-    let mut topics = all_topics(version, view(image), |_| true);
+    let mut topics = response(version, image, vec![topic_by_name(&image.topics, "t")]).topics;
     assert_eq!(topics.len(), 1);
     topics.remove(0).partitions.remove(0)
 }
@@ -36,7 +74,7 @@ fn partition_with_all_brokers_alive_has_no_error() {
                 partition.leader_id.0,
                 partition.leader_epoch
             ),
-            (0, 1, 3)
+            (0, 1, if version >= 7 { 3 } else { -1 })
         );
         assert_eq!(partition.replica_nodes, [BrokerId(1), BrokerId(2)]);
         assert!(partition.offline_replicas.is_empty());
@@ -52,7 +90,7 @@ fn partition_with_a_fenced_replica_lists_it_offline_and_is_an_error_in_version_0
     let new = only_partition(1, &image);
     assert_eq!(new.error_code, 0);
     assert_eq!(new.replica_nodes, [BrokerId(1), BrokerId(2)]);
-    assert_eq!(new.offline_replicas, [BrokerId(2)]);
+    assert_eq!(only_partition(5, &image).offline_replicas, [BrokerId(2)]);
 }
 
 #[test]
@@ -71,12 +109,8 @@ fn partition_whose_leader_lacks_the_listener_says_so_from_version_6_on() {
 #[test]
 fn topic_unknown_or_badly_named_gets_kafkas_code() {
     let image = image(topic("t", 1, 1, &[1]));
-    let names = ["t", "missing", "a b", "__consumer_offsets"]
-        .into_iter()
-        .map(text)
-        .collect();
-    let mut missing = Vec::new();
-    let topics = topics_by_name(13, view(&image), names, &mut missing);
+    let listed = ["__consumer_offsets", "a b", "missing", "t"].map(|name| topic_by_name(&image.topics, name));
+    let topics = response(13, &image, listed.into()).topics;
     let found: Vec<_> = topics
         .iter()
         .map(|topic| {
@@ -96,13 +130,13 @@ fn topic_unknown_or_badly_named_gets_kafkas_code() {
             ("t", 0, false)
         ]
     );
-    assert_eq!(missing, ["__consumer_offsets", "missing"]);
 }
 
 #[test]
 fn topic_by_id_comes_with_its_name_and_an_unknown_id_with_none() {
     let image = image(topic("t", 1, 1, &[1]));
-    let topics = topics_by_id(13, view(&image), [topic_id(1), topic_id(2)].into());
+    let listed = [1, 2].map(|number| topic_by_id(&image.topics, topic_id(number)));
+    let topics = response(13, &image, listed.into()).topics;
     assert_eq!(topics[0].name.as_ref().unwrap().as_str(), "t");
     assert_eq!(topics[1].name, None);
     assert_eq!(topics[1].error_code, ErrorCode::UnknownTopicId.code());

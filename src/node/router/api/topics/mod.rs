@@ -1,7 +1,7 @@
 //! The requests that show, create and delete topics, and that move their leaders and replicas.
 //!
-//! Three files are no handlers: `cluster_view` and `cut_off` decide what a client is told of brokers and
-//! leaders, and `auto_topic_creation` creates topics on first use.
+//! Four files are no handlers: `cluster_view` and `cut_off` decide what a client is told of brokers and
+//! leaders, `metadata_response` encodes that, and `auto_topic_creation` creates topics on first use.
 
 pub(crate) mod alter_partition_reassignments;
 pub(crate) mod alter_replica_log_dirs;
@@ -16,3 +16,4 @@ pub(crate) mod describe_topic_partitions;
 pub(crate) mod elect_leaders;
 pub(crate) mod list_partition_reassignments;
 pub(crate) mod metadata;
+mod metadata_response;
